@@ -128,14 +128,14 @@ const MUTANTS: &[Mutant] = &[
         simulation: CHAOS,
     },
     Mutant {
-        name: "evidence skips the pre-vote",
+        name: "a hint skips the pre-vote",
         file: "consensus/succession.rs",
         from: "if self.succession.attempt_in == Some(0) {\n            self.attempt();",
         to: "if self.succession.attempt_in == Some(0) {\n            self.config.pre_vote = false;\n            self.attempt();\n            self.config.pre_vote = true;",
         simulation: OUTAGES,
     },
     Mutant {
-        name: "evidence about anybody ends the lease",
+        name: "a hint about any member ends the lease",
         file: "consensus/succession.rs",
         from: "self.role == Role::Follower && self.leader == Some(leader);",
         to: "self.role == Role::Follower && self.leader.is_some();",

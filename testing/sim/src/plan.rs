@@ -64,7 +64,7 @@ pub struct Weights {
     pub campaign: u64,
     pub forget_leader: u64,
     /// Hints that a leader's process has exited, most of them false.
-    pub evidence: u64,
+    pub exit_hint: u64,
     pub compact: u64,
     pub crash: u64,
     pub restart: u64,
@@ -174,7 +174,7 @@ impl Plan {
 
 impl Weights {
     fn draw(rng: &mut Rng) -> Weights {
-        let evidence = rng.pick(&[0, 10, 150]);
+        let exit_hint = rng.pick(&[0, 10, 150]);
         let mut maybe = |weight: u64| if rng.chance(650) { weight } else { 0 };
         Weights {
             propose: 250,
@@ -183,7 +183,7 @@ impl Weights {
             transfer: maybe(8),
             campaign: maybe(8),
             forget_leader: maybe(4),
-            evidence,
+            exit_hint,
             compact: maybe(30),
             crash: maybe(20),
             restart: 40,

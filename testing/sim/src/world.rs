@@ -29,7 +29,7 @@ enum Event {
     Transfer,
     Campaign,
     ForgetLeader,
-    Evidence,
+    ExitHint,
     Compact,
     Crash,
     Restart,
@@ -47,7 +47,7 @@ pub struct Report {
     pub conf_changes: u64,
     pub snapshots: u64,
     /// Hints of a leader's exit that a member accepted.
-    pub evidence: u64,
+    pub exit_hints: u64,
     pub crashes: u64,
     pub writes_lost: u64,
     pub delivered: u64,
@@ -73,7 +73,7 @@ impl Report {
         self.reads += other.reads;
         self.conf_changes += other.conf_changes;
         self.snapshots += other.snapshots;
-        self.evidence += other.evidence;
+        self.exit_hints += other.exit_hints;
         self.crashes += other.crashes;
         self.writes_lost += other.writes_lost;
         self.delivered += other.delivered;
@@ -151,7 +151,7 @@ impl World {
             (weights.transfer, Event::Transfer),
             (weights.campaign, Event::Campaign),
             (weights.forget_leader, Event::ForgetLeader),
-            (weights.evidence, Event::Evidence),
+            (weights.exit_hint, Event::ExitHint),
             (weights.compact, Event::Compact),
             (weights.crash, Event::Crash),
             (weights.restart, Event::Restart),
@@ -221,7 +221,7 @@ impl World {
                 }
             }
             Event::ForgetLeader => self.with_node(at, |node, _| node.forget_leader()),
-            Event::Evidence => return self.send_random_exit_hint(at),
+            Event::ExitHint => return self.send_random_exit_hint(at),
             Event::Compact => {
                 let drop_log = 1 + self.rng.below(4);
                 self.members[at].take_snapshot(drop_log);
@@ -255,7 +255,7 @@ impl World {
         for at in receivers {
             let mut is_believed = false;
             self.with_node(at, |node, _| is_believed = node.leader_process_ended(about));
-            self.report.evidence += u64::from(is_believed);
+            self.report.exit_hints += u64::from(is_believed);
             self.check_member(at)?;
             if self.rng.chance(800) {
                 self.pump(at)?;
@@ -267,7 +267,7 @@ impl World {
     fn crash_turn(&mut self, at: usize) -> Result<(), Violation> {
         let at = if self.plan.is_storm && self.rng.chance(500) { self.busiest().unwrap_or(at) } else { at };
         self.crash(at);
-        if self.plan.weights.evidence > 0 && self.rng.chance(500) {
+        if self.plan.weights.exit_hint > 0 && self.rng.chance(500) {
             self.send_exit_hint(0..self.members.len(), self.members[at].id)?;
         }
         if self.plan.is_storm && self.rng.chance(500) {
