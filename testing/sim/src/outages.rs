@@ -173,6 +173,6 @@ mod tests {
     fn a_leader_with_a_stalled_disk_hands_over() {
         let worst = worst(3, Fault::DiskStalls, fast());
         assert!(worst.per_mille(1000) < SECOND / 2, "{worst:?}");
-        assert!((SECOND / 2..SECOND).contains(&worst.step_down_max), "{worst:?}");
+        assert!((SECOND * 9 / 10..SECOND * 3 / 2).contains(&worst.step_down_max), "{worst:?}");
     }
 }

@@ -274,9 +274,9 @@ impl Timeline {
         self.hand_over_when_disk_stalls(at);
     }
 
-    /// Transfers leadership if the oldest write has waited for half an election timeout.
+    /// Transfers leadership if the oldest write has waited for an election timeout, as the server does.
     fn hand_over_when_disk_stalls(&mut self, at: usize) {
-        let limit = u64::from(self.plan.raft.election_ticks) * TICK / 2;
+        let limit = u64::from(self.plan.raft.election_ticks) * TICK;
         let is_late = self.states[at].oldest_write.is_some_and(|since| self.now - since >= limit);
         let Some(running) = &mut self.members[at].running else { return };
         if is_late && let Some(successor) = running.node.successor() {
