@@ -92,7 +92,7 @@ fn round(
     }
     let leader = cluster.leader()?;
     let late = (leader + 1) % cluster.members.len();
-    let mut pool = Pool::open(cluster.members[leader].address, CONNECTIONS)?;
+    let mut pool = Pool::open(&cluster.members[leader].endpoint, CONNECTIONS)?;
     let begun = Instant::now();
     seen.quiet.add(&pool.run_while(CLIENTS, put, |now| now - begun < slice_time)?);
     let sent = "etcd_network_snapshot_send_success";

@@ -1,7 +1,6 @@
 //! Runs the same load on a cluster of each server. The leader is looked up before every slice, so the load
 //! follows elections.
 
-use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -12,6 +11,7 @@ use crate::load::{Pool, Slice};
 use crate::mixture::{self, Mixture};
 use crate::rows::{Side, fill};
 use crate::server::Server;
+use crate::socket::Endpoint;
 use crate::work::{Get, Put, Update};
 
 /// How long an election may take.
@@ -80,7 +80,9 @@ impl Cluster {
             .map(|(side, program)| {
                 let members = homes.iter().cycle().take(plan.members).enumerate();
                 let folders = members.map(|(at, home)| home.join(format!("{row}-{side}-{at}")));
-                Ok(Cluster { members: Server::start_cluster(program, &folders.collect::<Vec<_>>())? })
+                Ok(Cluster {
+                    members: Server::start_cluster(program, &folders.collect::<Vec<_>>(), plan.tls.as_ref())?,
+                })
             })
             .collect()
     }
@@ -106,7 +108,7 @@ impl Cluster {
         }
     }
 
-    fn addresses(&self, targets: Targets) -> Result<Vec<SocketAddr>, Failure> {
+    fn endpoints(&self, targets: Targets) -> Result<Vec<Endpoint>, Failure> {
         let leader = self.leader()?;
         let members = self.members.iter().enumerate();
         let chosen = members.filter(|(at, _)| match targets {
@@ -114,13 +116,13 @@ impl Cluster {
             Targets::Followers => *at != leader,
             Targets::All => true,
         });
-        Ok(chosen.map(|(_, member)| member.address).collect())
+        Ok(chosen.map(|(_, member)| member.endpoint.clone()).collect())
     }
 }
 
 /// The clients of one cluster.
 struct Clients {
-    addresses: Vec<SocketAddr>,
+    endpoints: Vec<Endpoint>,
     /// Normally one pool. With fewer clients than members there is one pool per member, and they run in
     /// sequence.
     pools: Vec<Pool>,
@@ -137,19 +139,22 @@ enum Load {
 impl Clients {
     /// Connects to the target members. Reconnects if an election has changed them.
     fn connect(&mut self, row: &ClusterRow, cluster: &Cluster) -> Result<(), Failure> {
-        let addresses = cluster.addresses(row.targets)?;
-        if addresses == self.addresses {
+        let endpoints = cluster.endpoints(row.targets)?;
+        if endpoints == self.endpoints {
             return Ok(());
         }
-        self.pools = if row.clients < addresses.len() {
-            addresses.iter().map(|address| Pool::open(*address, row.connections)).collect::<Result<_, _>>()?
+        self.pools = if row.clients < endpoints.len() {
+            endpoints
+                .iter()
+                .map(|endpoint| Pool::open(endpoint, row.connections))
+                .collect::<Result<_, _>>()?
         } else {
-            vec![Pool::open_all(&addresses, row.connections)?]
+            vec![Pool::open_all(&endpoints, row.connections)?]
         };
         if let Load::Mixture(_) = self.load {
             self.pools.iter_mut().try_for_each(mixture::open_watchers)?;
         }
-        self.addresses = addresses;
+        self.endpoints = endpoints;
         Ok(())
     }
 
@@ -183,7 +188,7 @@ pub fn run(row: &ClusterRow, plan: &Plan, homes: &[&Path]) -> Result<Vec<Side>, 
             Kind::Update => Load::Update(Update::new(row.clients, 1024)),
             Kind::Mixture => Load::Mixture(Mixture::prepare(first, row.clients)?),
         };
-        let mut clients = Clients { addresses: Vec::new(), pools: Vec::new(), load };
+        let mut clients = Clients { endpoints: Vec::new(), pools: Vec::new(), load };
         clients.connect(row, cluster)?;
         // The first slice warms up and is not counted.
         clients.run(row.clients, (ops / 10).max(1))?;

@@ -24,7 +24,7 @@ pub fn run(plan: &Plan, home: &Path) -> Result<Vec<Side>, Failure> {
     let mut pools = Vec::new();
     for server in &servers {
         // The writer has the last connection.
-        let mut pool = Pool::open(server.address, CONNECTIONS + 1)?;
+        let mut pool = Pool::open(&server.endpoint, CONNECTIONS + 1)?;
         open_watchers(&mut pool)?;
         pools.push((pool, Put::new("watch/", 1, 256)));
     }

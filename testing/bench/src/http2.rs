@@ -5,10 +5,11 @@
 //! them.
 
 use std::collections::HashMap;
-use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Instant;
+
+use crate::socket::{Endpoint, Socket};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER: usize = 9;
@@ -55,7 +56,9 @@ struct Call {
 }
 
 pub struct Connection {
-    socket: TcpStream,
+    socket: Socket,
+    /// The `:scheme` header, as an index into the static HPACK table.
+    scheme: u8,
     out: Vec<u8>,
     input: Vec<u8>,
     /// Bytes of `input` that were read but not yet used: `input[used..filled]`.
@@ -70,15 +73,14 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub fn open(address: SocketAddr) -> io::Result<Connection> {
-        let socket = TcpStream::connect(address)?;
-        socket.set_nodelay(true)?;
-        socket.set_nonblocking(true)?;
+    pub fn open(endpoint: &Endpoint) -> io::Result<Connection> {
+        let socket = Socket::connect(endpoint, "h2")?;
         let mut out = PREFACE.to_vec();
         frame(&mut out, SETTINGS, 0, 0, &[&[0, 4][..], &STREAM_WINDOW.to_be_bytes()[..]].concat());
         frame(&mut out, WINDOW_UPDATE, 0, 0, &(CONNECTION_WINDOW - 65_535).to_be_bytes());
         Ok(Connection {
             socket,
+            scheme: if endpoint.tls.is_some() { 0x87 } else { 0x86 },
             out,
             input: vec![0; 256 << 10],
             used: 0,
@@ -96,7 +98,7 @@ impl Connection {
     pub fn start(&mut self, client: usize, path: &str, message: &[u8], keep: Keep, last: bool) -> u32 {
         let stream = self.next_stream;
         self.next_stream += 2;
-        let mut block = vec![0x83, 0x86]; // POST, http
+        let mut block = vec![0x83, self.scheme]; // POST
         self.header(&mut block, 0x44, b"", path.as_bytes());
         self.header(&mut block, 0x41, b"", b"127.0.0.1");
         self.header(&mut block, 0x5f, b"", b"application/grpc");
@@ -137,32 +139,19 @@ impl Connection {
         }
     }
 
-    /// Writes all queued bytes. Spins while the socket is full, which does not happen with small requests.
+    /// Writes all queued bytes.
     pub fn flush(&mut self) -> io::Result<()> {
-        let mut sent = 0;
-        while sent < self.out.len() {
-            match self.socket.write(&self.out[sent..]) {
-                Ok(count) => sent += count,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => std::thread::yield_now(),
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
+        if !self.out.is_empty() {
+            self.socket.send(&self.out)?;
         }
         self.out.clear();
         Ok(())
     }
 
-    /// Reads once from the socket and calls `on` for each event. Returns whether any bytes were read.
-    pub fn receive(&mut self, mut on: impl FnMut(&mut Connection, Event<'_>)) -> io::Result<bool> {
-        let count = match self.socket.read(&mut self.input[self.filled..]) {
-            Ok(0) => return Err(io::Error::new(ErrorKind::UnexpectedEof, "the server hung up")),
-            Ok(count) => count,
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
-                return Ok(false);
-            }
-            Err(error) => return Err(error),
-        };
-        self.filled += count;
+    /// Reads once from the socket, which must be readable, and calls `on` for each event.
+    pub fn receive(&mut self, mut on: impl FnMut(&mut Connection, Event<'_>)) -> io::Result<()> {
+        let count = self.socket.receive(&mut self.input[self.filled..])?;
+        self.filled += count.ok_or_else(|| io::Error::new(ErrorKind::UnexpectedEof, "the server hung up"))?;
         // Move the buffer out, so that `on` can borrow the connection.
         let input = std::mem::take(&mut self.input);
         let result = self.frames(&input, &mut on);
@@ -170,7 +159,7 @@ impl Connection {
         self.input.copy_within(self.used..self.filled, 0);
         self.filled -= self.used;
         self.used = 0;
-        result.map(|()| true)
+        result
     }
 
     fn frames(&mut self, input: &[u8], on: &mut impl FnMut(&mut Connection, Event<'_>)) -> io::Result<()> {

@@ -1,16 +1,13 @@
 //! A closed-loop load: each client sends its next request after receiving the previous response.
 
-use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use rustix::event::{PollFd, PollFlags, poll};
 use support::failure::Failure;
 
 use crate::histogram::Histogram;
 use crate::http2::{Connection, Event, Keep};
-
-/// A server that is silent for this long is considered hung.
-const PATIENCE: Duration = Duration::from_secs(120);
+use crate::socket::{Endpoint, PATIENCE};
 
 /// Connections to one or more servers. All their clients run on one thread.
 pub struct Pool {
@@ -38,14 +35,14 @@ pub trait Work {
 }
 
 impl Pool {
-    pub fn open(address: SocketAddr, count: usize) -> Result<Pool, Failure> {
-        Pool::open_all(&[address], count)
+    pub fn open(endpoint: &Endpoint, count: usize) -> Result<Pool, Failure> {
+        Pool::open_all(std::slice::from_ref(endpoint), count)
     }
 
-    /// Opens `each` connections per address. They are interleaved, so clients are spread over all members.
-    pub fn open_all(addresses: &[SocketAddr], each: usize) -> Result<Pool, Failure> {
-        let addresses = addresses.iter().cycle().take(addresses.len() * each);
-        let connections = addresses.map(|address| Connection::open(*address)).collect::<Result<_, _>>()?;
+    /// Opens `each` connections per endpoint. They are interleaved, so clients are spread over all members.
+    pub fn open_all(endpoints: &[Endpoint], each: usize) -> Result<Pool, Failure> {
+        let endpoints = endpoints.iter().cycle().take(endpoints.len() * each);
+        let connections = endpoints.map(Connection::open).collect::<Result<_, _>>()?;
         Ok(Pool { connections })
     }
 

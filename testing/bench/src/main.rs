@@ -13,13 +13,16 @@ mod load;
 mod maintenance;
 mod million;
 mod mixture;
+mod pki;
 mod report;
 mod rows;
 mod server;
+mod socket;
 mod work;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use support::failure::Failure;
@@ -35,6 +38,7 @@ const USAGE: &str =
   --quick    use a quarter of the operations and 20,000 keys instead of a million; takes under two minutes
   --dir      parent of the data directories, on a real disk (default: the temporary directory);
              DIR,DIR,DIR gives each member of a cluster its own
+  --tls      use TLS with client certificates on every connection, including those between peers
   --only     go or ours: run only that server, for profiling
 ";
 
@@ -47,6 +51,7 @@ pub struct Plan {
     pub rows: Vec<String>,
     pub row_time: Duration,
     pub quick: bool,
+    pub tls: Option<Arc<pki::Pki>>,
     /// The size of each cluster.
     pub members: usize,
 }
@@ -118,10 +123,14 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Plan, Failure> {
     let (mut go, mut ours, mut only) = (None, None, None);
     let (mut rows, mut seconds, mut quick) = (Vec::new(), None, false);
     let mut folders = vec![std::env::temp_dir()];
-    let mut members = 1;
+    let (mut members, mut tls) = (1, None);
     while let Some(argument) = arguments.next() {
         if argument == "--quick" {
             quick = true;
+            continue;
+        }
+        if argument == "--tls" {
+            tls = Some(Arc::new(pki::Pki::create()?));
             continue;
         }
         if argument == "--help" {
@@ -147,5 +156,5 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Plan, Failure> {
         _ => vec![side(go, "go")?, side(ours, "ours")?],
     };
     let seconds = seconds.unwrap_or(if quick { 4 } else { 20 });
-    Ok(Plan { programs, folders, rows, row_time: Duration::from_secs(seconds), quick, members })
+    Ok(Plan { programs, folders, rows, row_time: Duration::from_secs(seconds), quick, tls, members })
 }

@@ -1,6 +1,5 @@
 //! Measures write latency during defragmentation, compaction and snapshots.
 
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -10,6 +9,7 @@ use support::failure::Failure;
 use crate::Plan;
 use crate::load::{Pool, Slice};
 use crate::rows::{fill, start_all};
+use crate::socket::Endpoint;
 use crate::work::{Put, Repeated};
 
 const CLIENTS: usize = 100;
@@ -29,12 +29,12 @@ pub fn run(plan: &Plan, home: &Path) -> Result<(), Failure> {
     for (server, program) in servers.iter().zip(&plan.programs) {
         fill(server, "fill/", keys, 1024)?;
         let mut put = Put::new("put/", 10_000, 256);
-        let mut pool = Pool::open(server.address, CONNECTIONS)?;
+        let mut pool = Pool::open(&server.endpoint, CONNECTIONS)?;
         pool.run(CONNECTIONS, 5_000, &mut put)?;
-        let address = server.address;
+        let endpoint = &server.endpoint;
         let (quiet, _) = put_during(&mut pool, &mut put, slice_time, || Ok(false))?;
-        let once = |same: Repeated| move || one_call(address, &same).map(|()| false);
-        let again = |make: fn() -> Repeated| move || one_call(address, &make()).map(|()| true);
+        let once = |same: Repeated| move || one_call(endpoint, &same).map(|()| false);
+        let again = |make: fn() -> Repeated| move || one_call(endpoint, &make()).map(|()| true);
         let (defragment, defragments) =
             put_during(&mut pool, &mut put, slice_time, again(Repeated::defragment))?;
         let written = (keys + put.next) as i64;
@@ -90,6 +90,6 @@ fn put_during(
     })
 }
 
-fn one_call(address: SocketAddr, mut same: &Repeated) -> Result<(), Failure> {
-    Pool::open(address, 1)?.run(1, 1, &mut same).map(drop)
+fn one_call(endpoint: &Endpoint, mut same: &Repeated) -> Result<(), Failure> {
+    Pool::open(endpoint, 1)?.run(1, 1, &mut same).map(drop)
 }

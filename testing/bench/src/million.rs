@@ -24,7 +24,7 @@ pub fn run(plan: &Plan, home: &Path) -> Result<(), Failure> {
     let mut work: Vec<Put> = servers.iter().map(|_| Put::new("registry/", keys, 1024)).collect();
     for _ in 0..keys.div_ceil(SLICE) {
         for ((server, put), side) in servers.iter().zip(&mut work).zip(&mut sides) {
-            let mut pool = Pool::open(server.address, CONNECTIONS)?;
+            let mut pool = Pool::open(&server.endpoint, CONNECTIONS)?;
             side.measure(std::slice::from_ref(server), || pool.run(CLIENTS, SLICE.min(keys), put))?;
         }
     }
@@ -43,7 +43,7 @@ pub fn run(plan: &Plan, home: &Path) -> Result<(), Failure> {
         note("anonymous memory after the load, MiB", server.memory()?.anonymous);
         note("file after the load, MiB", server.file_mib());
         server.reset_peak()?;
-        let snapshot = Pool::open(server.address, 1)?.run(1, 1, &mut &Repeated::snapshot())?;
+        let snapshot = Pool::open(&server.endpoint, 1)?.run(1, 1, &mut &Repeated::snapshot())?;
         note("snapshot, s", snapshot.seconds);
         note("snapshot, MiB", snapshot.bytes as f64 / (1024.0 * 1024.0));
         note("restart, s", server.restart()?);
@@ -51,7 +51,7 @@ pub fn run(plan: &Plan, home: &Path) -> Result<(), Failure> {
         note("anonymous memory after the restart, MiB", server.memory()?.anonymous);
         note(
             "defragment, s",
-            Pool::open(server.address, 1)?.run(1, 1, &mut &Repeated::defragment())?.seconds,
+            Pool::open(&server.endpoint, 1)?.run(1, 1, &mut &Repeated::defragment())?.seconds,
         );
         note("second restart, s", server.restart()?);
     }

@@ -48,7 +48,7 @@ impl Mixture {
     pub fn prepare(server: &Server, clients: usize) -> Result<Mixture, Failure> {
         fill(server, OBJECT_PREFIX, OBJECTS, 1024)?;
         let mut grants = Grants(Vec::new());
-        Pool::open(server.address, 1)?.run(1, clients as u64, &mut grants)?;
+        Pool::open(&server.endpoint, 1)?.run(1, clients as u64, &mut grants)?;
         Ok(Mixture {
             update: Update::new(clients, 1024),
             leases: grants.0,

@@ -80,7 +80,9 @@ impl Side {
 /// Starts one member per program, each in its own directory.
 pub fn start_all(plan: &Plan, home: &Path, row: &str) -> Result<Vec<Server>, Failure> {
     let programs = plan.programs.iter().enumerate();
-    programs.map(|(side, program)| Server::start(program, &home.join(format!("{row}-{side}")))).collect()
+    programs
+        .map(|(side, program)| Server::start(program, &home.join(format!("{row}-{side}")), plan.tls.as_ref()))
+        .collect()
 }
 
 pub fn run(row: &Row, plan: &Plan, home: &Path) -> Result<Vec<Side>, Failure> {
@@ -92,7 +94,7 @@ pub fn run(row: &Row, plan: &Plan, home: &Path) -> Result<Vec<Side>, Failure> {
             Kind::List(_, keys) => fill(server, "list/", keys, 1024)?,
             Kind::Put | Kind::Update => {}
         }
-        let pool = Pool::open(server.address, row.connections)?;
+        let pool = Pool::open(&server.endpoint, row.connections)?;
         clients.push((pool, Load::new(row)));
     }
     let mut sides = vec![Side::default(); servers.len()];
@@ -114,7 +116,7 @@ pub fn run(row: &Row, plan: &Plan, home: &Path) -> Result<Vec<Side>, Failure> {
 
 pub fn fill(server: &Server, prefix: &'static str, keys: u64, value_len: usize) -> Result<(), Failure> {
     let mut put = Put::new(prefix, keys, value_len);
-    Pool::open(server.address, 20)?.run(200, keys, &mut put)?;
+    Pool::open(&server.endpoint, 20)?.run(200, keys, &mut put)?;
     Ok(())
 }
 

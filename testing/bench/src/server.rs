@@ -1,10 +1,10 @@
 //! Runs members on loopback and reads their CPU and memory use from `/proc`.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use prost::Message;
@@ -18,6 +18,8 @@ use support::wait::Wait;
 
 use crate::http2::Keep;
 use crate::load::{Pool, Work};
+use crate::pki::Pki;
+use crate::socket::{Endpoint, Socket};
 use crate::work::{Get, STATUS};
 
 /// The interval is short because it limits the precision of measured restart times.
@@ -27,13 +29,9 @@ const START: Wait = Wait::up_to(Duration::from_secs(300)).every(Duration::from_m
 const ELECTION_TIMEOUT_MS: u32 = 5_000;
 
 pub struct Server {
-    program: PathBuf,
+    command: Command,
     folder: PathBuf,
-    pub address: SocketAddr,
-    peer: SocketAddr,
-    name: String,
-    /// `--initial-cluster`.
-    cluster: String,
+    pub endpoint: Endpoint,
     process: Process,
 }
 
@@ -48,30 +46,27 @@ pub struct Memory {
 
 impl Server {
     /// Starts a member with an empty data directory and waits until it serves.
-    pub fn start(program: &Path, folder: &Path) -> Result<Server, Failure> {
-        let mut servers = Server::start_cluster(program, &[folder.to_owned()])?;
+    pub fn start(program: &Path, folder: &Path, tls: Option<&Arc<Pki>>) -> Result<Server, Failure> {
+        let mut servers = Server::start_cluster(program, &[folder.to_owned()], tls)?;
         servers.pop().ok_or_else(|| Failure("no member".to_owned()))
     }
 
     /// Starts a new cluster with one member per folder and waits until all serve.
-    pub fn start_cluster(program: &Path, folders: &[PathBuf]) -> Result<Vec<Server>, Failure> {
-        let addresses = free_addresses(2 * folders.len())?;
-        let members = || addresses.chunks(2).enumerate().map(|(at, pair)| (format!("bench{at}"), pair));
-        let all: Vec<String> = members().map(|(name, pair)| format!("{name}=http://{}", pair[1])).collect();
+    pub fn start_cluster(
+        program: &Path,
+        folders: &[PathBuf],
+        tls: Option<&Arc<Pki>>,
+    ) -> Result<Vec<Server>, Failure> {
+        let endpoints = free_endpoints(2 * folders.len(), tls)?;
+        let members = || endpoints.chunks(2).enumerate().map(|(at, pair)| (format!("bench{at}"), pair));
+        let all: Vec<String> = members().map(|(name, pair)| format!("{name}={}", pair[1].url())).collect();
         let cluster = all.join(",");
         let mut servers = Vec::new();
         for ((name, pair), folder) in members().zip(folders) {
             fs::create_dir_all(folder)?;
-            let process = spawn(program, folder, pair[0], pair[1], &name, &cluster)?;
-            servers.push(Server {
-                program: program.to_owned(),
-                folder: folder.clone(),
-                address: pair[0],
-                peer: pair[1],
-                name,
-                cluster: cluster.clone(),
-                process,
-            });
+            let mut command = member_command(program, folder, &pair[0], &pair[1], &name, &cluster);
+            let process = spawn(&mut command, folder)?;
+            servers.push(Server { command, folder: folder.clone(), endpoint: pair[0].clone(), process });
         }
         servers.iter_mut().try_for_each(Server::wait_until_serving)?;
         Ok(servers)
@@ -89,15 +84,14 @@ impl Server {
 
     /// Starts the stopped process again, without waiting for it.
     pub fn start_again(&mut self) -> Result<(), Failure> {
-        self.process =
-            spawn(&self.program, &self.folder, self.address, self.peer, &self.name, &self.cluster)?;
+        self.process = spawn(&mut self.command, &self.folder)?;
         Ok(())
     }
 
     fn wait_until_serving(&mut self) -> Result<(), Failure> {
         self.process.wait_until("first linearizable read", START, |_| {
             let mut get = Get::LINEARIZABLE;
-            Pool::open(self.address, 1).and_then(|mut pool| pool.run(1, 1, &mut get)).is_ok()
+            Pool::open(&self.endpoint, 1).and_then(|mut pool| pool.run(1, 1, &mut get)).is_ok()
         })
     }
 
@@ -117,16 +111,19 @@ impl Server {
             }
         }
         let mut status = Status(StatusResponse::default());
-        Pool::open(self.address, 1)?.run(1, 1, &mut status)?;
+        Pool::open(&self.endpoint, 1)?.run(1, 1, &mut status)?;
         Ok(status.0)
     }
 
     /// Returns the sum of a metric over its labels, or zero if the metric is absent.
     pub fn metric(&self, name: &str) -> Result<f64, Failure> {
-        let mut socket = TcpStream::connect(self.address)?;
-        socket.write_all(b"GET /metrics HTTP/1.1\r\nHost: bench\r\nConnection: close\r\n\r\n")?;
+        let mut socket = Socket::connect(&self.endpoint, "http/1.1")?;
+        socket.send(b"GET /metrics HTTP/1.1\r\nHost: bench\r\nConnection: close\r\n\r\n")?;
         let mut text = String::new();
-        socket.read_to_string(&mut text)?;
+        let mut buffer = vec![0; 64 << 10];
+        while let Some(count) = socket.receive(&mut buffer)? {
+            text.push_str(&String::from_utf8_lossy(&buffer[..count]));
+        }
         let values = text.lines().filter_map(|line| {
             let rest = line.strip_prefix(name)?;
             let is_whole = rest.starts_with('{') || rest.starts_with(' ');
@@ -174,19 +171,19 @@ impl Server {
     }
 }
 
-fn spawn(
+fn member_command(
     program: &Path,
     folder: &Path,
-    address: SocketAddr,
-    peer: SocketAddr,
+    client: &Endpoint,
+    peer: &Endpoint,
     name: &str,
     cluster: &str,
-) -> Result<Process, Failure> {
+) -> Command {
     let flags = MemberFlags {
         name,
         data_dir: &folder.join("data"),
-        client_url: &format!("http://{address}"),
-        peer_url: &format!("http://{peer}"),
+        client_url: &client.url(),
+        peer_url: &peer.url(),
     };
     let mut command = Command::new(program);
     command
@@ -195,9 +192,17 @@ fn spawn(
         .arg(format!("--election-timeout={ELECTION_TIMEOUT_MS}"))
         .arg("--quota-backend-bytes=8589934592")
         .arg("--log-level=error");
-    Process::start(program.display(), &mut command, &folder.join("log"), Capture::AppendAll)
+    command.args(client.tls.iter().flat_map(|pki| pki.member_flags()));
+    command
 }
 
-fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, Failure> {
-    Ok(ports::free(count)?.into_iter().map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port))).collect())
+fn spawn(command: &mut Command, folder: &Path) -> Result<Process, Failure> {
+    let name = command.get_program().display().to_string();
+    Process::start(name, command, &folder.join("log"), Capture::AppendAll)
+}
+
+fn free_endpoints(count: usize, tls: Option<&Arc<Pki>>) -> Result<Vec<Endpoint>, Failure> {
+    let endpoint =
+        |port| Endpoint { address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)), tls: tls.cloned() };
+    Ok(ports::free(count)?.into_iter().map(endpoint).collect())
 }
