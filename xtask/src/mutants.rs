@@ -191,6 +191,7 @@ fn copy_newer(from: &Path, to: &Path) -> Result<(), Failure> {
             return Ok(());
         }
         fs::create_dir_all(to)?;
+        remove_deleted(from, to)?;
         for entry in fs::read_dir(from)? {
             let entry = entry?;
             copy_newer(&entry.path(), &to.join(entry.file_name()))?;
@@ -200,6 +201,23 @@ fn copy_newer(from: &Path, to: &Path) -> Result<(), Failure> {
     let content = fs::read(from)?;
     if !fs::read(to).is_ok_and(|there| there == content) {
         fs::write(to, content)?;
+    }
+    Ok(())
+}
+
+/// Removes the entries of the directory `to` that `from` no longer has. A moved module would otherwise exist
+/// twice in the copy.
+fn remove_deleted(from: &Path, to: &Path) -> Result<(), Failure> {
+    for entry in fs::read_dir(to)? {
+        let entry = entry?;
+        if from.join(entry.file_name()).exists() {
+            continue;
+        }
+        if entry.file_type()?.is_dir() {
+            fs::remove_dir_all(entry.path())?;
+        } else {
+            fs::remove_file(entry.path())?;
+        }
     }
     Ok(())
 }
@@ -252,6 +270,17 @@ mod tests {
             let text = fs::read_to_string(root().join("crates/raft/src").join(mutant.file)).unwrap();
             assert_eq!(text.matches(mutant.from).count(), 1, "{}", mutant.name);
         }
+    }
+
+    #[test]
+    fn the_copy_drops_deleted_sources() {
+        let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        fs::write(from.path().join("new.rs"), "").unwrap();
+        fs::write(to.path().join("old.rs"), "").unwrap();
+        fs::create_dir_all(to.path().join("old/nested")).unwrap();
+        assert!(copy_newer(from.path(), to.path()).is_ok());
+        let names: Vec<_> = fs::read_dir(to.path()).unwrap().map(|it| it.unwrap().file_name()).collect();
+        assert_eq!(names, ["new.rs"]);
     }
 
     #[test]
