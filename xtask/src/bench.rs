@@ -1,14 +1,14 @@
 //! `cargo xtask bench`: measures Go's etcd and ours under the same load, using `testing/bench`.
 //!
 //! Needs `cargo xtask peers etcd-3.7`. Passes on all arguments except `--peers`. Builds our server unless
-//! `--ours` is given.
+//! `--ours` is given. `--smoke` and `--check` time nothing, so they use the debug build of `bench`.
 
 use crate::shell::{self, cargo, root};
 use crate::{Command, Failure};
 
 pub const COMMAND: Command = Command {
     name: "bench",
-    about: "Go's etcd and ours under the same load [--members N] [--rows NAMES] [--seconds N] [--peers DIR] [--quick] [--ours PATH]",
+    about: "Go's etcd and ours under the same load [--rows NAMES] [--tls] [--save] [--check] [--peers DIR] [--ours PATH] [--help]",
     run: bench,
 };
 
@@ -25,6 +25,9 @@ fn bench(arguments: &[String]) -> Result<(), Failure> {
         }
     }
     let given = |flag: &str| rest.iter().any(|argument| argument == flag);
+    if given("--check") {
+        return shell::run("check", shell::harness("bench")?.args(&rest));
+    }
     let mut paths = Vec::new();
     if !given("--go") {
         paths.extend(["--go".to_owned(), peers.join("etcd-3.7").join("etcd").display().to_string()]);
@@ -33,7 +36,15 @@ fn bench(arguments: &[String]) -> Result<(), Failure> {
         let etcd = shell::ours()?.join("etcd");
         paths.extend(["--ours".to_owned(), etcd.display().to_string()]);
     }
-    let mut run = cargo(&["run", "--quiet", "--release", "--locked", "--package", "bench", "--"]);
+    if !given("--dir") {
+        // The temporary directory may be in memory, where no start is cold.
+        paths.extend(["--dir".to_owned(), shell::target().display().to_string()]);
+    }
+    let mut run = if given("--smoke") {
+        shell::harness("bench")?
+    } else {
+        cargo(&["run", "--quiet", "--release", "--locked", "--package", "bench", "--"])
+    };
     run.args(&paths).args(&rest);
     // Relative paths in the arguments refer to the user's working directory.
     run.current_dir(std::env::current_dir()?);

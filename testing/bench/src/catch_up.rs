@@ -9,6 +9,7 @@ use support::failure::Failure;
 use crate::Plan;
 use crate::cluster::Cluster;
 use crate::load::{Pool, Slice};
+use crate::results::{Figures, RATE, Run, figures};
 use crate::rows::fill;
 use crate::server::Server;
 use crate::work::Put;
@@ -37,7 +38,7 @@ struct Measurements {
     ended: Option<Instant>,
 }
 
-pub fn run(plan: &Plan, homes: &[&Path]) -> Result<(), Failure> {
+pub fn run(plan: &Plan, homes: &[&Path]) -> Result<Run, Failure> {
     let mut clusters = Cluster::start_all(plan, homes, "catch-up")?;
     let keys = plan.sized(KEYS);
     let mut puts = Vec::new();
@@ -47,38 +48,25 @@ pub fn run(plan: &Plan, homes: &[&Path]) -> Result<(), Failure> {
     }
     let slice_time = plan.row_time.max(Duration::from_secs(ROUNDS.into())) / ROUNDS;
     let mut seen: Vec<Measurements> = clusters.iter().map(|_| Measurements::default()).collect();
-    for _ in 0..ROUNDS {
+    let rounds = plan.by_size(ROUNDS, ROUNDS, 1);
+    for _ in 0..rounds {
         for ((cluster, put), seen) in clusters.iter_mut().zip(&mut puts).zip(&mut seen) {
             round(cluster, put, seen, slice_time)?;
         }
     }
-    println!(
-        "\nPuts to the leader by {CLIENTS} clients, with all members up (quiet) and while one catches up by a \
-         snapshot of {keys} keys of 1 KiB; {ROUNDS} times:\n"
-    );
-    println!(
-        "| cluster | quiet p50 ms | p99 | p99.9 | per s | beside: p50 ms | p99 | p99.9 | per s | s to catch up | \
-         snapshots | p99.9 beside over quiet |"
-    );
-    println!("|---|{}", "---:|".repeat(11));
-    for (seen, program) in seen.iter().zip(&plan.programs) {
-        let is_go = plan.programs.len() == 2 && *program == plan.programs[0];
-        let cells = |slice: &Slice| {
-            let quantile = |per_mille| slice.latencies.quantile_ms(per_mille);
-            let per_second = slice.ops as f64 / slice.seconds;
-            format!("{:.2} | {:.2} | {:.2} | {per_second:.0}", quantile(500), quantile(990), quantile(999))
-        };
-        println!(
-            "| {} | {} | {} | {:.2} | {} | **{:.2}** |",
-            if is_go { "Go" } else { "ours" },
-            cells(&seen.quiet),
-            cells(&seen.beside),
-            seen.seconds / f64::from(ROUNDS),
-            seen.snapshots,
-            seen.beside.latencies.quantile_ms(999) / seen.quiet.latencies.quantile_ms(999)
-        );
+    Ok(seen.iter().map(|seen| summary(seen, rounds)).collect())
+}
+
+fn summary(seen: &Measurements, rounds: u32) -> Figures {
+    let mut all =
+        figures([("time to catch up, s", seen.seconds / f64::from(rounds)), ("snapshots", seen.snapshots)]);
+    for (name, slice) in [("quiet", &seen.quiet), ("catching up", &seen.beside)] {
+        all.push((format!("{name}: puts {RATE}"), slice.per_second()));
+        for (quantile, per_mille) in [("p50", 500), ("p99", 990), ("p99.9", 999)] {
+            all.push((format!("{name}: {quantile} ms"), slice.latencies.quantile_ms(per_mille)));
+        }
     }
-    Ok(())
+    all
 }
 
 fn round(

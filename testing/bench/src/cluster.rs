@@ -10,7 +10,7 @@ use crate::Plan;
 use crate::load::{Pool, Slice};
 use crate::mixture::{self, Mixture};
 use crate::rows::{Side, fill};
-use crate::server::Server;
+use crate::server::{LONG_ELECTION_TIMEOUT, Server};
 use crate::socket::Endpoint;
 use crate::work::{Get, Put, Update};
 
@@ -80,8 +80,14 @@ impl Cluster {
             .map(|(side, program)| {
                 let members = homes.iter().cycle().take(plan.members).enumerate();
                 let folders = members.map(|(at, home)| home.join(format!("{row}-{side}-{at}")));
+                // Six members on a busy machine would cause spurious elections with the default timeout.
                 Ok(Cluster {
-                    members: Server::start_cluster(program, &folders.collect::<Vec<_>>(), plan.tls.as_ref())?,
+                    members: Server::start_cluster(
+                        program,
+                        &folders.collect::<Vec<_>>(),
+                        plan,
+                        &[LONG_ELECTION_TIMEOUT],
+                    )?,
                 })
             })
             .collect()

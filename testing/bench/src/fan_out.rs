@@ -20,7 +20,7 @@ const WRITER: usize = usize::MAX;
 const PUTS: u64 = 40;
 
 pub fn run(plan: &Plan, home: &Path) -> Result<Vec<Side>, Failure> {
-    let servers = start_all(plan, home, "watch")?;
+    let servers = start_all(plan, home, &[])?;
     let mut pools = Vec::new();
     for server in &servers {
         // The writer has the last connection.

@@ -4,7 +4,7 @@
 //! call that ends without a message counts as failed. Messages are only counted, unless the caller requests
 //! them.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Instant;
@@ -19,6 +19,8 @@ const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 /// The server's initial window, for both streams and connections.
 const SEND_WINDOW: i64 = 65_535;
+/// The largest frame payload that every server accepts.
+const MAX_FRAME: usize = 16_384;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -30,6 +32,7 @@ const WINDOW_UPDATE: u8 = 8;
 const END_STREAM: u8 = 1;
 const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
+const INITIAL_WINDOW_SIZE: u8 = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Keep {
@@ -39,7 +42,7 @@ pub enum Keep {
     Messages,
 }
 
-/// A response message, or the end of a call, for `client`.
+/// A response message, or the end of a call, for `client`. A failed call ends with zero `bytes`.
 pub enum Event<'a> {
     Message { client: usize, message: &'a [u8] },
     End { client: usize, started: Instant, bytes: u64 },
@@ -53,6 +56,15 @@ struct Call {
     partial: Vec<u8>,
     /// Bytes received since the last window update.
     taken: u32,
+    /// Bytes sent, less the server's window updates.
+    unacknowledged: i64,
+}
+
+/// The part of a request that is not yet framed.
+struct Unsent {
+    stream: u32,
+    bytes: Vec<u8>,
+    last: bool,
 }
 
 pub struct Connection {
@@ -70,14 +82,26 @@ pub struct Connection {
     remembered: Vec<Vec<u8>>,
     taken: u32,
     send_window: i64,
+    /// The server's initial window for streams.
+    stream_send_window: i64,
+    unsent: VecDeque<Unsent>,
 }
 
 impl Connection {
     pub fn open(endpoint: &Endpoint) -> io::Result<Connection> {
-        let socket = Socket::connect(endpoint, "h2")?;
+        let mut socket = Socket::connect(endpoint, "h2")?;
         let mut out = PREFACE.to_vec();
-        frame(&mut out, SETTINGS, 0, 0, &[&[0, 4][..], &STREAM_WINDOW.to_be_bytes()[..]].concat());
+        frame(
+            &mut out,
+            SETTINGS,
+            0,
+            0,
+            &[&[0, INITIAL_WINDOW_SIZE][..], &STREAM_WINDOW.to_be_bytes()[..]].concat(),
+        );
         frame(&mut out, WINDOW_UPDATE, 0, 0, &(CONNECTION_WINDOW - 65_535).to_be_bytes());
+        // Servers close a connection if its preface is late.
+        socket.send(&out)?;
+        out.clear();
         Ok(Connection {
             socket,
             scheme: if endpoint.tls.is_some() { 0x87 } else { 0x86 },
@@ -90,6 +114,8 @@ impl Connection {
             remembered: Vec::new(),
             taken: 0,
             send_window: SEND_WINDOW,
+            stream_send_window: SEND_WINDOW,
+            unsent: VecDeque::new(),
         })
     }
 
@@ -104,21 +130,48 @@ impl Connection {
         self.header(&mut block, 0x5f, b"", b"application/grpc");
         self.header(&mut block, 0x40, b"te", b"trailers");
         frame(&mut self.out, HEADERS, END_HEADERS, stream, &block);
-        let call = Call { client, started: Instant::now(), keep, bytes: 0, partial: Vec::new(), taken: 0 };
+        let call = Call {
+            client,
+            started: Instant::now(),
+            keep,
+            bytes: 0,
+            partial: Vec::new(),
+            taken: 0,
+            unacknowledged: 0,
+        };
         self.calls.insert(stream, call);
         self.send(stream, message, last);
         stream
     }
 
-    /// Queues a message on a call. The caller must stay within the server's initial window.
+    /// Queues a message on a call.
     pub fn send(&mut self, stream: u32, message: &[u8], last: bool) {
-        let length = message.len() + 5;
-        self.send_window -= length as i64;
-        assert!(self.send_window >= 0, "{length} bytes past the server's window");
-        frame_header(&mut self.out, DATA, if last { END_STREAM } else { 0 }, stream, length);
-        self.out.push(0);
-        self.out.extend_from_slice(&(message.len() as u32).to_be_bytes());
-        self.out.extend_from_slice(message);
+        let bytes = [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat();
+        self.unsent.push_back(Unsent { stream, bytes, last });
+        self.frame_unsent();
+    }
+
+    /// Frames queued messages in order, as far as the server's windows allow.
+    fn frame_unsent(&mut self) {
+        while let Some(Unsent { stream, bytes, last }) = self.unsent.front_mut() {
+            let Some(call) = self.calls.get_mut(stream) else {
+                self.unsent.pop_front();
+                continue;
+            };
+            let window = self.send_window.min(self.stream_send_window - call.unacknowledged);
+            if window <= 0 {
+                return;
+            }
+            let length = bytes.len().min(MAX_FRAME).min(window as usize);
+            let flags = if *last && length == bytes.len() { END_STREAM } else { 0 };
+            frame(&mut self.out, DATA, flags, *stream, &bytes[..length]);
+            self.send_window -= length as i64;
+            call.unacknowledged += length as i64;
+            bytes.drain(..length);
+            if bytes.is_empty() {
+                self.unsent.pop_front();
+            }
+        }
     }
 
     /// Encodes a header: as a literal the first time, and by its HPACK index afterwards.
@@ -159,6 +212,7 @@ impl Connection {
         self.input.copy_within(self.used..self.filled, 0);
         self.filled -= self.used;
         self.used = 0;
+        self.frame_unsent();
         result
     }
 
@@ -176,12 +230,17 @@ impl Connection {
             self.used = end;
             match kind {
                 DATA => self.data(stream, payload, on),
-                SETTINGS if flags & ACK == 0 => frame(&mut self.out, SETTINGS, ACK, 0, &[]),
+                SETTINGS if flags & ACK == 0 => self.apply_settings(payload),
                 PING if flags & ACK == 0 => frame(&mut self.out, PING, ACK, 0, payload),
-                WINDOW_UPDATE if stream == 0 && length == 4 => {
+                WINDOW_UPDATE if length == 4 => {
                     let more = u32::from_be_bytes([payload[0], payload[1], payload[2], payload[3]]);
-                    self.send_window += i64::from(more);
+                    if stream == 0 {
+                        self.send_window += i64::from(more);
+                    } else if let Some(call) = self.calls.get_mut(&stream) {
+                        call.unacknowledged -= i64::from(more);
+                    }
                 }
+                RST_STREAM if !self.calls.contains_key(&stream) => {}
                 RST_STREAM | GOAWAY => {
                     let text = format!("frame {kind}: {}", String::from_utf8_lossy(payload));
                     return Err(io::Error::other(text));
@@ -190,13 +249,19 @@ impl Connection {
             }
             if matches!(kind, DATA | HEADERS) && flags & END_STREAM != 0 {
                 let Some(call) = self.calls.remove(&stream) else { continue };
-                if call.bytes == 0 {
-                    return Err(io::Error::other("a call failed; the server's log may say why"));
-                }
                 on(self, Event::End { client: call.client, started: call.started, bytes: call.bytes });
             }
         }
         Ok(())
+    }
+
+    fn apply_settings(&mut self, payload: &[u8]) {
+        for setting in payload.as_chunks::<6>().0 {
+            if let [0, INITIAL_WINDOW_SIZE, size @ ..] = *setting {
+                self.stream_send_window = u32::from_be_bytes(size).into();
+            }
+        }
+        frame(&mut self.out, SETTINGS, ACK, 0, &[]);
     }
 
     fn data(&mut self, stream: u32, payload: &[u8], on: &mut impl FnMut(&mut Connection, Event<'_>)) {

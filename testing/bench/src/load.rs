@@ -1,9 +1,9 @@
 //! A closed-loop load: each client sends its next request after receiving the previous response.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, poll};
-use support::failure::Failure;
+use support::failure::{Failure, fail};
 
 use crate::histogram::Histogram;
 use crate::http2::{Connection, Event, Keep};
@@ -28,9 +28,11 @@ pub trait Work {
     /// Encodes the client's next request into `message` and returns its gRPC path.
     fn request(&mut self, client: usize, message: &mut Vec<u8>) -> &'static str;
 
-    const KEEP: Keep = Keep::Nothing;
+    /// Returns whether responses on this gRPC path are passed to [`Work::on_response`].
+    fn keep(_path: &str) -> Keep {
+        Keep::Nothing
+    }
 
-    /// Handles a response. Called only if [`Work::KEEP`] is [`Keep::Messages`].
     fn on_response(&mut self, _client: usize, _message: &[u8]) {}
 }
 
@@ -47,17 +49,33 @@ impl Pool {
     }
 
     /// Flushes, waits until a connection is readable, and calls `on` for each received event.
+    /// Fails if a call fails.
     pub fn turn(&mut self, mut on: impl FnMut(&mut Connection, Event<'_>)) -> Result<(), Failure> {
+        let mut has_failed = false;
+        let has_received = self.turn_within(PATIENCE, |connection, event| match event {
+            Event::End { bytes: 0, .. } => has_failed = true,
+            event => on(connection, event),
+        })?;
+        if has_failed {
+            return fail("a call failed; the server's log may say why");
+        }
+        if has_received { Ok(()) } else { fail(format!("no answer within {PATIENCE:?}")) }
+    }
+
+    /// Works like [`Pool::turn`], but passes failed calls to `on`. Returns false if nothing arrived in time.
+    pub fn turn_within(
+        &mut self,
+        timeout: Duration,
+        mut on: impl FnMut(&mut Connection, Event<'_>),
+    ) -> Result<bool, Failure> {
         for connection in &mut self.connections {
             connection.flush()?;
         }
         let ready: Vec<bool> = {
             let mut polled: Vec<PollFd<'_>> =
                 self.connections.iter().map(|connection| PollFd::new(connection, PollFlags::IN)).collect();
-            let patience =
-                PATIENCE.try_into().map_err(|_| Failure("the poll timeout is out of range".to_owned()))?;
-            if poll(&mut polled, Some(&patience))? == 0 {
-                return Err(Failure(format!("no answer within {PATIENCE:?}")));
+            if poll(&mut polled, Some(&timeout.try_into()?))? == 0 {
+                return Ok(false);
             }
             polled.iter().map(|polled| !polled.revents().is_empty()).collect()
         };
@@ -67,7 +85,7 @@ impl Pool {
                 connection.flush()?;
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Sends `ops` requests from `clients` clients, spread evenly over the connections.
@@ -95,7 +113,7 @@ impl Pool {
             if more(begun) {
                 message.clear();
                 let path = work.request(client, &mut message);
-                self.connections[client % count].start(client, path, &message, W::KEEP, true);
+                self.connections[client % count].start(client, path, &message, W::keep(path), true);
                 running += 1;
             }
         }
@@ -110,7 +128,7 @@ impl Pool {
                     if more(now) {
                         message.clear();
                         let path = work.request(client, &mut message);
-                        connection.start(client, path, &message, W::KEEP, true);
+                        connection.start(client, path, &message, W::keep(path), true);
                     } else {
                         running -= 1;
                     }
@@ -123,6 +141,10 @@ impl Pool {
 }
 
 impl Slice {
+    pub fn per_second(&self) -> f64 {
+        self.ops as f64 / self.seconds
+    }
+
     pub fn add(&mut self, other: &Slice) {
         self.ops += other.ops;
         self.seconds += other.seconds;

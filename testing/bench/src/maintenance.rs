@@ -8,7 +8,9 @@ use support::failure::Failure;
 
 use crate::Plan;
 use crate::load::{Pool, Slice};
+use crate::results::{Figures, RATE, Run};
 use crate::rows::{fill, start_all};
+use crate::server::LONG_ELECTION_TIMEOUT;
 use crate::socket::Endpoint;
 use crate::work::{Put, Repeated};
 
@@ -17,20 +19,17 @@ const CONNECTIONS: usize = 10;
 /// The number of 1 KiB values stored beforehand.
 const KEYS: u64 = 200_000;
 
-pub fn run(plan: &Plan, home: &Path) -> Result<(), Failure> {
-    let servers = start_all(plan, home, "maintenance")?;
+pub fn run(plan: &Plan, home: &Path) -> Result<Run, Failure> {
+    // With the default timeout, Go's etcd would fail the puts that wait for its defragmentations.
+    let servers = start_all(plan, home, &[LONG_ELECTION_TIMEOUT])?;
     let keys = plan.sized(KEYS);
-    println!(
-        "\nPuts at {CLIENTS} clients over {keys} keys of 1 KiB, p99 in ms (puts/s; how often it ran):\n"
-    );
-    println!("| server | quiet | defragment | compaction | snapshot | worst ratio |");
-    println!("|---|---:|---:|---:|---:|---:|");
-    let slice_time = plan.row_time.max(Duration::from_secs(2)) / 4;
-    for (server, program) in servers.iter().zip(&plan.programs) {
+    let slice_time = (plan.row_time / 4).max(Duration::from_millis(plan.sized(500)));
+    let mut run = Run::new();
+    for server in &servers {
         fill(server, "fill/", keys, 1024)?;
         let mut put = Put::new("put/", 10_000, 256);
         let mut pool = Pool::open(&server.endpoint, CONNECTIONS)?;
-        pool.run(CONNECTIONS, 5_000, &mut put)?;
+        pool.run(CONNECTIONS, plan.sized(5_000), &mut put)?;
         let endpoint = &server.endpoint;
         let (quiet, _) = put_during(&mut pool, &mut put, slice_time, || Ok(false))?;
         let once = |same: Repeated| move || one_call(endpoint, &same).map(|()| false);
@@ -38,25 +37,20 @@ pub fn run(plan: &Plan, home: &Path) -> Result<(), Failure> {
         let (defragment, defragments) =
             put_during(&mut pool, &mut put, slice_time, again(Repeated::defragment))?;
         let written = (keys + put.next) as i64;
-        let (compaction, compactions) =
-            put_during(&mut pool, &mut put, slice_time, once(Repeated::compact(written)))?;
+        let (compaction, _) = put_during(&mut pool, &mut put, slice_time, once(Repeated::compact(written)))?;
         let (snapshot, snapshots) = put_during(&mut pool, &mut put, slice_time, again(Repeated::snapshot))?;
-        let p99 = |slice: &Slice| slice.latencies.quantile_ms(990);
-        let cell = |slice: &Slice, count: u32| {
-            format!("{:.2} ({:.0}/s; {count})", p99(slice), slice.ops as f64 / slice.seconds)
-        };
-        let worst = [&defragment, &compaction, &snapshot].into_iter().map(p99).fold(0.0, f64::max);
-        println!(
-            "| {} | {} | {} | {} | {} | {:.2} |",
-            if plan.programs.len() == 2 && *program == plan.programs[0] { "Go" } else { "ours" },
-            cell(&quiet, 0),
-            cell(&defragment, defragments),
-            cell(&compaction, compactions),
-            cell(&snapshot, snapshots),
-            worst / p99(&quiet)
-        );
+        let mut figures = Figures::new();
+        for (name, slice) in
+            [("quiet", quiet), ("defragment", defragment), ("compaction", compaction), ("snapshot", snapshot)]
+        {
+            figures.push((format!("{name}: puts {RATE}"), slice.per_second()));
+            figures.push((format!("{name}: p99 ms"), slice.latencies.quantile_ms(990)));
+        }
+        figures.push(("defragmentations".to_owned(), defragments.into()));
+        figures.push(("snapshots".to_owned(), snapshots.into()));
+        run.push(figures);
     }
-    Ok(())
+    Ok(run)
 }
 
 /// Sends puts for `time` while another thread repeats `beside` until it returns false. Returns the

@@ -59,7 +59,9 @@ impl Mixture {
 }
 
 impl Work for Mixture {
-    const KEEP: Keep = Keep::Messages;
+    fn keep(_path: &str) -> Keep {
+        Keep::Messages
+    }
 
     fn request(&mut self, client: usize, message: &mut Vec<u8>) -> &'static str {
         // The stride is coprime with 100, so it visits every remainder in scattered order.
@@ -119,7 +121,9 @@ pub fn open_watchers(pool: &mut Pool) -> Result<(), Failure> {
 struct Grants(Vec<i64>);
 
 impl Work for Grants {
-    const KEEP: Keep = Keep::Messages;
+    fn keep(_path: &str) -> Keep {
+        Keep::Messages
+    }
 
     fn request(&mut self, _client: usize, message: &mut Vec<u8>) -> &'static str {
         encode(&pb::LeaseGrantRequest { ttl: LEASE_SECONDS, id: 0 }, message);

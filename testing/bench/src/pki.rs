@@ -48,6 +48,10 @@ impl Pki {
         flags
     }
 
+    pub fn etcdctl_flags(&self) -> [String; 3] {
+        self.flags("cacert", "cert", "key")
+    }
+
     fn flags(&self, authority: &str, certificate: &str, key: &str) -> [String; 3] {
         [(authority, "ca.crt"), (certificate, "bench.crt"), (key, "bench.key")]
             .map(|(flag, file)| format!("--{flag}={}", self.folder.path().join(file).display()))

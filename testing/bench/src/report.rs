@@ -1,67 +1,51 @@
-//! Prints Markdown tables with each server's results and the ratio of ours to Go's.
+//! Formats figures as Markdown tables. A cell shows the median over the runs.
 
-use crate::Plan;
-use crate::rows::Side;
+use crate::results::{Record, Results, Sample, median};
+use crate::rows::COLUMNS;
 
-const COLUMNS: [&str; 7] = ["per s", "p50 ms", "p99 ms", "p99.9 ms", "CPU µs/op", "peak MiB", "anon MiB"];
-
-pub fn heading(plan: &Plan) {
-    let one = plan.programs.len() == 1;
-    let cells = COLUMNS.map(|name| if one { name.to_owned() } else { format!("{name}: Go | ours | ratio") });
-    println!("| row | {} |", cells.join(" | "));
-    println!("|---|{}", "---:|".repeat(COLUMNS.len() * if one { 1 } else { 3 }));
-}
-
-pub fn row(name: &str, sides: &[Side]) {
-    let figures: Vec<[f64; 7]> = sides.iter().map(figures).collect();
-    let cells: Vec<String> = (0..COLUMNS.len())
-        .map(|column| cell(&figures.iter().map(|side| side[column]).collect::<Vec<f64>>()))
-        .collect();
-    println!("| {name} | {} |", cells.join(" | "));
-}
-
-pub fn values_heading(plan: &Plan) {
-    let one = plan.programs.len() == 1;
-    println!(
-        "{}",
-        if one {
-            "| what | value |\n|---|---:|"
-        } else {
-            "| what | Go | ours | ratio |\n|---|---:|---:|---:|"
-        }
-    );
-}
-
-pub fn values(name: &str, values: &[f64]) {
-    println!("| {name} | {} |", cell(values));
-}
-
-fn figures(side: &Side) -> [f64; 7] {
-    let ops = side.slice.ops.max(1) as f64;
-    [
-        ops / side.slice.seconds,
-        side.slice.latencies.quantile_ms(500),
-        side.slice.latencies.quantile_ms(990),
-        side.slice.latencies.quantile_ms(999),
-        side.cpu_seconds * 1e6 / ops,
-        side.memory.peak,
-        side.memory.anonymous,
-    ]
-}
-
-fn cell(values: &[f64]) -> String {
-    let mut texts: Vec<String> = values.iter().map(|value| short(*value)).collect();
-    if let [go, ours] = values {
-        texts.push(format!("**{:.2}**", ours / go));
+/// Returns a table with one line per figure of a row.
+pub fn figures(record: &Record, baseline: &str) -> String {
+    let is_comparison = record.runs.iter().any(|run| run.len() > 1);
+    let mut table = if is_comparison {
+        format!("| `{}` | {baseline} | ours | ratio |\n|---|---:|---:|---:|\n", record.row)
+    } else {
+        format!("| `{}` | value |\n|---|---:|\n", record.row)
+    };
+    for name in record.figure_names() {
+        let cells = cells(&record.samples(name));
+        table +=
+            &format!("| {name} | {} |\n", if is_comparison { cells.join(" | ") } else { cells[1].clone() });
     }
-    texts.join(" | ")
+    table
+}
+
+/// Returns a table with one line per closed-loop row.
+pub fn loads(results: &Results, rows: &[&str]) -> String {
+    let mut table = format!("| row | {} |\n|---|{}\n", COLUMNS.join(" | "), "---|".repeat(COLUMNS.len()));
+    for row in rows {
+        let line = match results.row(row) {
+            Some(record) => COLUMNS.map(|name| cells(&record.samples(name)).join(" / ")).join(" | "),
+            None => "not measured".to_owned(),
+        };
+        table += &format!("| `{row}` | {line} |\n");
+    }
+    table
+}
+
+/// Formats the baseline's value, ours, and their ratio.
+pub fn cells(samples: &[Sample]) -> [String; 3] {
+    let baseline = median(samples.iter().filter_map(|sample| sample.baseline)).map(short);
+    let ours = median(samples.iter().map(|sample| sample.ours)).map(short);
+    let ratio = median(samples.iter().filter_map(Sample::ratio)).map(|ratio| format!("**{ratio:.2}**"));
+    [baseline, ours, ratio].map(|cell| cell.unwrap_or_else(|| "–".to_owned()))
 }
 
 /// Formats a value with about three significant digits.
-fn short(value: f64) -> String {
+pub fn short(value: f64) -> String {
     match value {
-        value if value >= 100.0 => format!("{value:.0}"),
+        value if value >= 100.0 || value.fract() == 0.0 => format!("{value:.0}"),
         value if value >= 10.0 => format!("{value:.1}"),
-        _ => format!("{value:.2}"),
+        value if value >= 1.0 => format!("{value:.2}"),
+        _ => format!("{value:.3}"),
     }
 }

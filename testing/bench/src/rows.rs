@@ -7,6 +7,8 @@ use support::failure::Failure;
 
 use crate::Plan;
 use crate::load::{Pool, Slice};
+use crate::objects::{Objects, Shares};
+use crate::results::{CPU, Figures, RATE, figures};
 use crate::server::{Memory, Server};
 use crate::work::{Get, List, Put, RANGE, RANGE_STREAM, Update};
 
@@ -26,6 +28,7 @@ enum Kind {
     /// The gRPC path and the number of 1 KiB values to list.
     List(&'static str, u64),
     Update,
+    Objects(Shares),
 }
 
 const fn row(name: &'static str, clients: usize, connections: usize, ops: u64, kind: Kind) -> Row {
@@ -44,7 +47,13 @@ pub const ROWS: &[Row] = &[
     row("stream4", 4, 4, 20, Kind::List(RANGE_STREAM, 10_000)),
     row("list100k", 1, 1, 2, Kind::List(RANGE, 100_000)),
     row("txn", 100, 10, 20_000, Kind::Update),
+    row("sizes", 100, 10, 5_000, Kind::Objects(Shares::UPDATES)),
+    row("read-mostly", 100, 10, 10_000, Kind::Objects(Shares { updates: 30, lists: 2 })),
+    row("conns1000", 1_000, 1_000, 10_000, Kind::Objects(Shares { updates: 30, lists: 0 })),
 ];
+
+/// The names of the figures of a [`Side`].
+pub const COLUMNS: [&str; 7] = [RATE, "p50 ms", "p99 ms", "p99.9 ms", CPU, "peak MiB", "anonymous MiB"];
 
 /// One server's measurements over all slices of a row.
 #[derive(Clone, Default)]
@@ -57,6 +66,13 @@ pub struct Side {
 }
 
 impl Side {
+    pub fn figures(&self) -> Figures {
+        let [p50, p99, p999] = [500, 990, 999].map(|per_mille| self.slice.latencies.quantile_ms(per_mille));
+        let cpu = self.cpu_seconds * 1e6 / self.slice.ops.max(1) as f64;
+        let values = [self.slice.per_second(), p50, p99, p999, cpu, self.memory.peak, self.memory.anonymous];
+        figures(COLUMNS.into_iter().zip(values))
+    }
+
     /// Runs one slice and adds its measurements.
     pub fn measure(
         &mut self,
@@ -78,24 +94,34 @@ impl Side {
 }
 
 /// Starts one member per program, each in its own directory.
-pub fn start_all(plan: &Plan, home: &Path, row: &str) -> Result<Vec<Server>, Failure> {
+pub fn start_all(plan: &Plan, home: &Path, flags: &[&str]) -> Result<Vec<Server>, Failure> {
     let programs = plan.programs.iter().enumerate();
     programs
-        .map(|(side, program)| Server::start(program, &home.join(format!("{row}-{side}")), plan.tls.as_ref()))
+        .map(|(side, program)| Server::start(program, &home.join(side.to_string()), plan, flags))
         .collect()
 }
 
 pub fn run(row: &Row, plan: &Plan, home: &Path) -> Result<Vec<Side>, Failure> {
-    let servers = start_all(plan, home, row.name)?;
+    let servers = start_all(plan, home, &[])?;
     let mut clients = Vec::new();
+    let stored = |keys: u64| plan.by_size(keys, keys, keys / 100);
     for server in &servers {
         match row.kind {
-            Kind::Get(_) => fill(server, "get/", 10_000, 256)?,
-            Kind::List(_, keys) => fill(server, "list/", keys, 1024)?,
-            Kind::Put | Kind::Update => {}
+            Kind::Get(_) => fill(server, "get/", stored(10_000), 256)?,
+            Kind::List(_, keys) => fill(server, "list/", stored(keys), 1024)?,
+            Kind::Put | Kind::Update | Kind::Objects(_) => {}
         }
-        let pool = Pool::open(&server.endpoint, row.connections)?;
-        clients.push((pool, Load::new(row)));
+        let mut pool = Pool::open(&server.endpoint, plan.by_size(row.connections, row.connections, 2))?;
+        let load = match row.kind {
+            Kind::Put => Load::Put(Put::new("put/", 10_000, 256)),
+            Kind::Get(get) => Load::Get(get),
+            Kind::List(path, _) => Load::List(List { path }),
+            Kind::Update => Load::Update(Update::new(row.clients, 1024)),
+            Kind::Objects(shares) => {
+                Load::Objects(Objects::create(&mut pool, row.clients, stored(5_000) as usize, shares)?)
+            }
+        };
+        clients.push((pool, load));
     }
     let mut sides = vec![Side::default(); servers.len()];
     let ops = plan.sized(row.ops);
@@ -125,23 +151,16 @@ enum Load {
     Get(Get),
     List(List),
     Update(Update),
+    Objects(Objects),
 }
 
 impl Load {
-    fn new(row: &Row) -> Load {
-        match row.kind {
-            Kind::Put => Load::Put(Put::new("put/", 10_000, 256)),
-            Kind::Get(get) => Load::Get(get),
-            Kind::List(path, _) => Load::List(List { path }),
-            Kind::Update => Load::Update(Update::new(row.clients, 1024)),
-        }
-    }
-
     fn run(&mut self, pool: &mut Pool, clients: usize, ops: u64) -> Result<Slice, Failure> {
         match self {
             Load::Put(work) => pool.run(clients, ops, work),
             Load::Get(work) => pool.run(clients, ops, work),
             Load::List(work) => pool.run(clients, ops, work),
+            Load::Objects(work) => pool.run(clients, ops, work),
             Load::Update(work) => pool.run(clients, ops, work),
         }
     }

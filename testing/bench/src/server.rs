@@ -1,4 +1,4 @@
-//! Runs members on loopback and reads their CPU and memory use from `/proc`.
+//! Runs members on loopback and other programs, and reads their CPU and memory use from `/proc`.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -9,15 +9,16 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 use proto::etcdserverpb::{StatusRequest, StatusResponse};
-use support::failure::Failure;
+use support::failure::{During, Failure, fail};
 use support::log::Capture;
 use support::member::MemberFlags;
 use support::ports;
 use support::process::{Process, Signal};
 use support::wait::Wait;
 
-use crate::http2::Keep;
-use crate::load::{Pool, Work};
+use crate::Plan;
+use crate::http2::{Event, Keep};
+use crate::load::Pool;
 use crate::pki::Pki;
 use crate::socket::{Endpoint, Socket};
 use crate::work::{Get, STATUS};
@@ -25,8 +26,8 @@ use crate::work::{Get, STATUS};
 /// The interval is short because it limits the precision of measured restart times.
 const START: Wait = Wait::up_to(Duration::from_secs(300)).every(Duration::from_millis(5));
 
-/// Longer than etcd's default of 1 s, because six members on a busy machine would cause spurious elections.
-const ELECTION_TIMEOUT_MS: u32 = 5_000;
+/// Five times etcd's default. It also extends the request timeout to 15 s, and delays the start of Go's etcd.
+pub const LONG_ELECTION_TIMEOUT: &str = "--election-timeout=5000";
 
 pub struct Server {
     command: Command,
@@ -46,8 +47,8 @@ pub struct Memory {
 
 impl Server {
     /// Starts a member with an empty data directory and waits until it serves.
-    pub fn start(program: &Path, folder: &Path, tls: Option<&Arc<Pki>>) -> Result<Server, Failure> {
-        let mut servers = Server::start_cluster(program, &[folder.to_owned()], tls)?;
+    pub fn start(program: &Path, folder: &Path, plan: &Plan, flags: &[&str]) -> Result<Server, Failure> {
+        let mut servers = Server::start_cluster(program, &[folder.to_owned()], plan, flags)?;
         servers.pop().ok_or_else(|| Failure("no member".to_owned()))
     }
 
@@ -55,9 +56,10 @@ impl Server {
     pub fn start_cluster(
         program: &Path,
         folders: &[PathBuf],
-        tls: Option<&Arc<Pki>>,
+        plan: &Plan,
+        flags: &[&str],
     ) -> Result<Vec<Server>, Failure> {
-        let endpoints = free_endpoints(2 * folders.len(), tls)?;
+        let endpoints = free_endpoints(2 * folders.len(), plan.tls.as_ref())?;
         let members = || endpoints.chunks(2).enumerate().map(|(at, pair)| (format!("bench{at}"), pair));
         let all: Vec<String> = members().map(|(name, pair)| format!("{name}={}", pair[1].url())).collect();
         let cluster = all.join(",");
@@ -65,6 +67,7 @@ impl Server {
         for ((name, pair), folder) in members().zip(folders) {
             fs::create_dir_all(folder)?;
             let mut command = member_command(program, folder, &pair[0], &pair[1], &name, &cluster);
+            command.args(flags);
             let process = spawn(&mut command, folder)?;
             servers.push(Server { command, folder: folder.clone(), endpoint: pair[0].clone(), process });
         }
@@ -75,7 +78,13 @@ impl Server {
     /// Stops the process with SIGTERM and starts it again. Returns the seconds from the start to the first
     /// linearizable read.
     pub fn restart(&mut self) -> Result<f64, Failure> {
+        self.restart_after(|_| Ok(()))
+    }
+
+    /// Works like [`Server::restart`], and calls `prepare` with the data directory while the process is down.
+    pub fn restart_after(&mut self, prepare: fn(&Path) -> Result<(), Failure>) -> Result<f64, Failure> {
         self.stop()?;
+        prepare(&self.folder.join("data"))?;
         let started = Instant::now();
         self.start_again()?;
         self.wait_until_serving()?;
@@ -88,7 +97,7 @@ impl Server {
         Ok(())
     }
 
-    fn wait_until_serving(&mut self) -> Result<(), Failure> {
+    pub fn wait_until_serving(&mut self) -> Result<(), Failure> {
         self.process.wait_until("first linearizable read", START, |_| {
             let mut get = Get::LINEARIZABLE;
             Pool::open(&self.endpoint, 1).and_then(|mut pool| pool.run(1, 1, &mut get)).is_ok()
@@ -97,22 +106,24 @@ impl Server {
 
     /// Calls the Status RPC. Fails if the member is not serving.
     pub fn status(&self) -> Result<StatusResponse, Failure> {
-        struct Status(StatusResponse);
-        impl Work for Status {
-            const KEEP: Keep = Keep::Messages;
+        self.call(STATUS, &StatusRequest::default())
+    }
 
-            fn request(&mut self, _client: usize, message: &mut Vec<u8>) -> &'static str {
-                message.extend(StatusRequest::default().encode_to_vec());
-                STATUS
-            }
-
-            fn on_response(&mut self, _client: usize, message: &[u8]) {
-                self.0 = StatusResponse::decode(message).unwrap_or_default();
+    /// Makes one unary call on a new connection.
+    pub fn call<R: Message + Default>(&self, path: &str, request: &impl Message) -> Result<R, Failure> {
+        let mut pool = Pool::open(&self.endpoint, 1)?;
+        pool.connections[0].start(0, path, &request.encode_to_vec(), Keep::Messages, true);
+        loop {
+            let mut response = None;
+            pool.turn(|_, event| {
+                if let Event::Message { message, .. } = event {
+                    response = Some(R::decode(message));
+                }
+            })?;
+            if let Some(response) = response {
+                return response.during(path);
             }
         }
-        let mut status = Status(StatusResponse::default());
-        Pool::open(&self.endpoint, 1)?.run(1, 1, &mut status)?;
-        Ok(status.0)
     }
 
     /// Returns the sum of a metric over its labels, or zero if the metric is absent.
@@ -134,12 +145,7 @@ impl Server {
 
     /// Returns the user and system time of the process, in seconds.
     pub fn cpu_seconds(&self) -> Result<f64, Failure> {
-        let stat = self.proc("stat")?;
-        // The process name in parentheses may contain spaces, so count the fields after it.
-        let after_name = stat.rsplit(')').next().unwrap_or_default();
-        let ticks =
-            after_name.split_whitespace().skip(11).take(2).filter_map(|text| text.parse::<u64>().ok());
-        Ok(ticks.sum::<u64>() as f64 / rustix::param::clock_ticks_per_second() as f64)
+        Ok(cpu_seconds_at(&self.proc("stat")?, 11))
     }
 
     pub fn memory(&self) -> Result<Memory, Failure> {
@@ -171,6 +177,28 @@ impl Server {
     }
 }
 
+/// Returns the user and system time of all child processes that have been waited for.
+pub fn children_cpu_seconds() -> Result<f64, Failure> {
+    Ok(cpu_seconds_at(&fs::read_to_string("/proc/self/stat")?, 13))
+}
+
+/// Adds two adjacent times in a `stat` file. `field` counts from the end of the process name, which may
+/// contain spaces.
+fn cpu_seconds_at(stat: &str, field: usize) -> f64 {
+    let after_name = stat.rsplit(')').next().unwrap_or_default();
+    let ticks = after_name.split_whitespace().skip(field).take(2).filter_map(|text| text.parse::<u64>().ok());
+    ticks.sum::<u64>() as f64 / rustix::param::clock_ticks_per_second() as f64
+}
+
+/// Runs a program and returns its standard output. Fails if the program fails.
+pub fn output_of(command: &mut Command) -> Result<String, Failure> {
+    let output = command.output().during(format!("start {}", command.get_program().display()))?;
+    if !output.status.success() {
+        return fail(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr)));
+    }
+    Ok(String::from_utf8(output.stdout)?)
+}
+
 fn member_command(
     program: &Path,
     folder: &Path,
@@ -189,7 +217,6 @@ fn member_command(
     command
         .args(flags.to_args())
         .arg(format!("--initial-cluster={cluster}"))
-        .arg(format!("--election-timeout={ELECTION_TIMEOUT_MS}"))
         .arg("--quota-backend-bytes=8589934592")
         .arg("--log-level=error");
     command.args(client.tls.iter().flat_map(|pki| pki.member_flags()));

@@ -10,8 +10,8 @@ use rustls::ClientConnection;
 
 use crate::pki::Pki;
 
-/// A server that is silent for this long is considered hung.
-pub const PATIENCE: Duration = Duration::from_secs(600);
+/// A server that is silent for this long is considered hung. Go's etcd compacts ten million keys for minutes.
+pub const PATIENCE: Duration = Duration::from_secs(1_200);
 /// An upper bound of the size of a TLS record, in bytes.
 const RECORD: usize = 20 << 10;
 

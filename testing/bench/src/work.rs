@@ -104,36 +104,53 @@ impl Update {
 }
 
 impl Work for Update {
-    const KEEP: Keep = Keep::Messages;
+    fn keep(_path: &str) -> Keep {
+        Keep::Messages
+    }
 
     fn request(&mut self, client: usize, message: &mut Vec<u8>) -> &'static str {
         let key = format!("/registry/pods/default/pod-{client:06}");
         self.next += 1;
-        let compare = pb::Compare {
-            result: pb::compare::CompareResult::Equal.into(),
-            target: pb::compare::CompareTarget::Mod.into(),
-            key: key.clone().into(),
-            target_union: Some(pb::compare::TargetUnion::ModRevision(self.revisions[client])),
-            ..Default::default()
-        };
-        let value = value(self.value_len, self.next).into();
-        let put = pb::PutRequest { key: key.clone().into(), value, ..Default::default() };
-        let get = pb::RangeRequest { key: key.into(), ..Default::default() };
-        let op = |request| vec![pb::RequestOp { request: Some(request) }];
-        let txn = pb::TxnRequest {
-            compare: vec![compare],
-            success: op(pb::request_op::Request::RequestPut(put)),
-            failure: op(pb::request_op::Request::RequestRange(get)),
-        };
+        let txn = compare_and_put(key, self.revisions[client], value(self.value_len, self.next));
         encode(&txn, message);
         TXN
     }
 
     fn on_response(&mut self, client: usize, message: &[u8]) {
-        let answer = pb::TxnResponse::decode(message).unwrap_or_default();
-        assert!(answer.succeeded, "the update of client {client} failed, although it is the only writer");
-        self.revisions[client] = answer.header.unwrap_or_default().revision;
+        self.revisions[client] = revision_of_update(message);
     }
+}
+
+pub fn compare_and_put(key: String, mod_revision: i64, value: Vec<u8>) -> pb::TxnRequest {
+    let compare = pb::Compare {
+        result: pb::compare::CompareResult::Equal.into(),
+        target: pb::compare::CompareTarget::Mod.into(),
+        key: key.clone().into(),
+        target_union: Some(pb::compare::TargetUnion::ModRevision(mod_revision)),
+        ..Default::default()
+    };
+    let put = pb::PutRequest { key: key.clone().into(), value: value.into(), ..Default::default() };
+    let get = pb::RangeRequest { key: key.into(), ..Default::default() };
+    let op = |request| vec![pb::RequestOp { request: Some(request) }];
+    pb::TxnRequest {
+        compare: vec![compare],
+        success: op(pb::request_op::Request::RequestPut(put)),
+        failure: op(pb::request_op::Request::RequestRange(get)),
+    }
+}
+
+/// Returns the new mod revision from the response to a [`compare_and_put`].
+pub fn revision_of_update(message: &[u8]) -> i64 {
+    let answer = pb::TxnResponse::decode(message).unwrap_or_default();
+    assert!(answer.succeeded, "an update failed, although its client is the only writer");
+    answer.header.unwrap_or_default().revision
+}
+
+/// Maps a counter to a pseudo-random number, with the finaliser of SplitMix64.
+pub fn scatter(mut number: u64) -> u64 {
+    number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    number ^ (number >> 31)
 }
 
 /// A fixed request that is sent repeatedly.

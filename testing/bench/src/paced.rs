@@ -1,0 +1,98 @@
+//! An open-loop load: puts are sent on a schedule, even while earlier ones are pending.
+
+use std::time::{Duration, Instant};
+
+use support::failure::{Failure, fail};
+
+use crate::Plan;
+use crate::histogram::Histogram;
+use crate::http2::{Event, Keep};
+use crate::load::{Pool, Work};
+use crate::results::{DURATION, Figures, LONGEST_PUT, REFUSED_PUTS, figures};
+use crate::socket::{Endpoint, PATIENCE};
+use crate::work::Repeated;
+
+const PUTS_PER_SECOND: u64 = 10_000;
+const CONNECTIONS: usize = 10;
+/// Further puts are skipped. An unbounded backlog would slow the maintenance of an overloaded server many times over.
+const MAX_PENDING: u32 = 1_000;
+/// The puts that are due are sent at this interval.
+const TICK: Duration = Duration::from_millis(1);
+/// Puts begin this long before the call and end this long after it, to include stalls from its cleanup.
+const MARGIN_MS: u64 = 1_000;
+
+/// Makes one maintenance call beside paced puts, and measures both.
+pub fn puts_beside(
+    mut call: &Repeated,
+    plan: &Plan,
+    endpoint: &Endpoint,
+    puts: &mut impl Work,
+) -> Result<Figures, Failure> {
+    let margin = Duration::from_millis(plan.sized(MARGIN_MS));
+    let (mut pool, mut caller) = (Pool::open(endpoint, CONNECTIONS)?, Pool::open(endpoint, 1)?);
+    std::thread::scope(|scope| {
+        let maintenance = scope.spawn(move || {
+            std::thread::sleep(margin);
+            let slice = caller.run(1, 1, &mut call);
+            std::thread::sleep(margin);
+            slice
+        });
+        let of_puts = send_until(&mut pool, puts, plan.sized(PUTS_PER_SECOND), || maintenance.is_finished())?;
+        let slice = maintenance.join().map_err(|_| Failure("the maintenance call panicked".to_owned()))??;
+        Ok([figures([(DURATION, slice.seconds)]), of_puts].concat())
+    })
+}
+
+/// Sends puts until `is_done`, and waits for all responses. Latency runs from the time at which a put was due.
+fn send_until(
+    pool: &mut Pool,
+    puts: &mut impl Work,
+    per_second: u64,
+    is_done: impl Fn() -> bool,
+) -> Result<Figures, Failure> {
+    let started = Instant::now();
+    let tick_of = |put: usize| (put as u128 * 1_000_000 / u128::from(per_second) / TICK.as_micros()) as u32;
+    let due = |put: usize| started + TICK * tick_of(put);
+    let (mut next, mut pending, mut skipped, mut refused) = (0, 0, 0, 0);
+    let (mut latencies, mut longest) = (Histogram::default(), Duration::ZERO);
+    let mut message = Vec::new();
+    loop {
+        let (now, is_sending) = (Instant::now(), !is_done());
+        while is_sending && due(next) <= now {
+            if pending < MAX_PENDING {
+                message.clear();
+                let path = puts.request(0, &mut message);
+                // One connection per tick saves system calls on the cores that the server also needs.
+                let connection = &mut pool.connections[tick_of(next) as usize % CONNECTIONS];
+                connection.start(next, path, &message, Keep::Nothing, true);
+                pending += 1;
+            } else {
+                skipped += 1;
+            }
+            next += 1;
+        }
+        if !is_sending && pending == 0 {
+            break;
+        }
+        let timeout = if is_sending { due(next).saturating_duration_since(Instant::now()) } else { PATIENCE };
+        let has_received = pool.turn_within(timeout, |_, event| {
+            if let Event::End { client: put, bytes, .. } = event {
+                let latency = due(put).elapsed();
+                latencies.record(latency);
+                longest = longest.max(latency);
+                pending -= 1;
+                refused += u32::from(bytes == 0);
+            }
+        })?;
+        if !is_sending && !has_received {
+            return fail(format!("{pending} puts got no response within {PATIENCE:?}"));
+        }
+    }
+    Ok(figures([
+        (LONGEST_PUT, longest.as_secs_f64() * 1e3),
+        ("p99 of puts, ms", latencies.quantile_ms(990)),
+        ("scheduled puts", next as f64),
+        ("skipped puts", f64::from(skipped)),
+        (REFUSED_PUTS, f64::from(refused)),
+    ]))
+}

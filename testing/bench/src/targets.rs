@@ -1,0 +1,126 @@
+//! The performance targets, and their comparison with the saved results.
+
+use crate::report::{cells, short};
+use crate::results::{
+    CALL_CPU, COLD_START, CPU, DURATION, LONGEST_PUT, RATE, REFUSED_PUTS, Results, Sample, WARM_START,
+};
+
+/// A target must hold in every run, and in at least this many.
+const RUNS: usize = 3;
+
+/// Ratios are ours over Go's in the same run.
+#[derive(Clone, Copy)]
+enum Bound {
+    MaxRatio(f64),
+    MinRatio(f64),
+    Max(f64),
+}
+
+/// Row, figure and bound. A quotient is the goal over etcd 3.7.3's figure on two cores, in ms or s.
+const TARGETS: [(&str, &str, Bound); 12] = [
+    ("list4/tls", CPU, Bound::MaxRatio(8.0 / 39.0)),
+    ("put100/tls", RATE, Bound::MinRatio(3.8)),
+    ("get/tls", RATE, Bound::MinRatio(5.5)),
+    ("watch/tls", RATE, Bound::MinRatio(7.8)),
+    ("etcdctl/tls", CALL_CPU, Bound::MaxRatio(10.0 / 15.0)),
+    ("start3m/tls", COLD_START, Bound::MaxRatio(2.0 / 6.2)),
+    ("start10m/tls", COLD_START, Bound::MaxRatio(6.0 / 26.0)),
+    ("start10m/tls", WARM_START, Bound::MaxRatio(4.0 / 23.0)),
+    ("defrag10m/tls", DURATION, Bound::MaxRatio(40.0 / 32.0)),
+    ("defrag10m/tls", LONGEST_PUT, Bound::Max(100.0)),
+    ("defrag10m/tls", REFUSED_PUTS, Bound::Max(0.0)),
+    ("build", DURATION, Bound::Max(240.0)),
+];
+
+#[derive(Debug, PartialEq)]
+enum Verdict {
+    Met,
+    Missed,
+    TooFewRuns,
+}
+
+impl Bound {
+    /// Returns the bounded quantity for each run.
+    fn values(self, samples: &[Sample]) -> Vec<f64> {
+        match self {
+            Bound::Max(_) => samples.iter().map(|sample| sample.ours).collect(),
+            Bound::MaxRatio(_) | Bound::MinRatio(_) => samples.iter().filter_map(Sample::ratio).collect(),
+        }
+    }
+
+    fn judge(self, samples: &[Sample]) -> Verdict {
+        let values = self.values(samples);
+        let holds = values.iter().all(|value| match self {
+            Bound::Max(limit) | Bound::MaxRatio(limit) => *value <= limit,
+            Bound::MinRatio(limit) => *value >= limit,
+        });
+        match holds {
+            false => Verdict::Missed,
+            true if values.len() < RUNS => Verdict::TooFewRuns,
+            true => Verdict::Met,
+        }
+    }
+}
+
+fn samples(results: &Results, row: &str, figure: &str) -> Vec<Sample> {
+    results.row(row).map(|record| record.samples(figure)).unwrap_or_default()
+}
+
+/// Counts the targets that are missed or lack runs.
+pub fn unmet(results: &Results) -> usize {
+    TARGETS
+        .iter()
+        .filter(|(row, figure, bound)| bound.judge(&samples(results, row, figure)) != Verdict::Met)
+        .count()
+}
+
+pub fn table(results: &Results) -> String {
+    let mut table = "| row | figure | Go | ours | target | each run | result |\n".to_owned();
+    table += "|---|---|---:|---:|---|---|---|\n";
+    for (row, figure, bound) in TARGETS {
+        let samples = samples(results, row, figure);
+        let [go, ours, _] = cells(&samples);
+        let target = match bound {
+            Bound::MaxRatio(limit) => format!("≤ {} × Go", short(limit)),
+            Bound::MinRatio(limit) => format!("≥ {} × Go", short(limit)),
+            Bound::Max(limit) => format!("≤ {}", short(limit)),
+        };
+        let runs: Vec<String> = bound.values(&samples).into_iter().map(short).collect();
+        let result = match bound.judge(&samples) {
+            Verdict::Met => "met".to_owned(),
+            Verdict::Missed => "**missed**".to_owned(),
+            Verdict::TooFewRuns => format!("**{} of {RUNS} runs measured**", runs.len()),
+        };
+        table +=
+            &format!("| `{row}` | {figure} | {go} | {ours} | {target} | {} | {result} |\n", runs.join(", "));
+    }
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::results::Record;
+
+    fn judge(bound: Bound, runs: &[&[f64]]) -> Verdict {
+        bound.judge(&Record::example("row", RATE, runs).samples(RATE))
+    }
+
+    #[test]
+    fn a_target_must_hold_against_go_in_each_run() {
+        let runs: [&[f64]; 3] = [&[1.0, 4.0], &[10.0, 30.0], &[2.0, 10.0]];
+        for bound in [Bound::MinRatio(3.0), Bound::MaxRatio(5.0), Bound::Max(30.0)] {
+            assert_eq!(judge(bound, &runs), Verdict::Met);
+            assert_eq!(judge(bound, &runs[..2]), Verdict::TooFewRuns);
+        }
+        for bound in [Bound::MinRatio(3.1), Bound::MaxRatio(4.9), Bound::Max(29.0)] {
+            assert_eq!(judge(bound, &runs), Verdict::Missed);
+        }
+    }
+
+    #[test]
+    fn absent_figures_meet_no_target() {
+        assert_eq!(unmet(&Results(Vec::new())), TARGETS.len());
+        assert_eq!(judge(Bound::MaxRatio(9.0), &[&[1.0], &[1.0], &[1.0]]), Verdict::TooFewRuns);
+    }
+}
