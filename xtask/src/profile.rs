@@ -13,7 +13,8 @@ pub const COMMAND: Command =
     Command { name: "profile", about: "record the profile for profile-guided optimisation", run: profile };
 
 /// Options of `bench`. Loads with more operations per second run for less time, so that none dominates.
-const LOADS: [&[&str]; 3] = [
+/// `sizes`, `read-mostly` and `conns1000` must stay out: they measure loads that the profile has not seen.
+const LOADS: [&[&str]; 5] = [
     &[
         "--members",
         "3",
@@ -24,6 +25,9 @@ const LOADS: [&[&str]; 3] = [
     ],
     &["--members", "3", "--rows", "txn-all,mixture", "--seconds", "8"],
     &["--rows", "put1,put100,get,txn,list1,stream1,watch", "--seconds", "2"],
+    &["--tls", "--rows", "put100,get,list4,watch", "--seconds", "2"],
+    // With `--quick` the store has 200,000 keys. A cold start needs a disk, and `/tmp` may be in memory.
+    &["--tls", "--rows", "start10m,defrag10m", "--quick", "--dir", "/var/tmp"],
 ];
 
 fn profile(_: &[String]) -> Result<(), Failure> {
