@@ -1,6 +1,7 @@
 //! `cargo xtask interop`: compares our programs with etcd's. `testing/interop` describes the suites.
 //!
 //! Needs the programs of `cargo xtask peers` (or `--peers DIR`), and Go for the suites `wal` and `bolt`.
+//! The suite `tls-clients` needs Go, curl, OpenSSL and a JDK.
 //! Builds our programs, unless `--ours` names a folder with `etcd`, `etcdctl` and `etcdutl`. Other arguments
 //! select suites.
 
@@ -20,7 +21,7 @@ const DIFFERENTIAL: &[&str] =
     &["requests", "strange", "watches", "claims", "proxy", "gateway", "odd-input", "folders", "kills"];
 /// Suites of testing/interop/cases, in one program.
 const CASES: &[&str] = &["etcdctl", "etcdctl-cluster", "etcdutl", "terminal", "shells"];
-const OTHERS: &[&str] = &["wal", "bolt", "peer"];
+const OTHERS: &[&str] = &["wal", "bolt", "peer", "tls-clients"];
 
 struct Options {
     peers: PathBuf,
@@ -48,6 +49,11 @@ fn interop(arguments: &[String]) -> Result<(), Failure> {
     for (suite, title) in scripts.into_iter().filter(|(suite, _)| chosen(suite)) {
         let script = root().join("testing").join("interop").join(suite).join("run.sh");
         note(shell::run(title, &mut shell::command(&text(&script), &[])));
+    }
+    if chosen("tls-clients") {
+        let mut run = shell::command("go", &["-C", "testing/interop/tls-clients", "run", "."]);
+        run.env("GOTOOLCHAIN", "local").arg(ours.join("etcd"));
+        note(shell::run("tls-clients: Go, curl, Java and OpenSSL", &mut run));
     }
     // These suites mostly wait for servers, so they run concurrently.
     let mut together = Vec::new();
