@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use raft::{Entry, EntryId, Index, NodeId, ReadState, Role, Term, VoteResult};
+use raft::{Entry, EntryId, Index, Message, MessageType, NodeId, ReadState, Role, Term, VoteResult};
 
 use crate::member::Member;
 use crate::rng::fold_hash;
@@ -180,6 +180,24 @@ impl Checker {
                 format!("member {} is to apply entry {entry}, which is not on its disk", member.id),
             ),
         }
+    }
+
+    /// Checks that a vote is on the member's disk when it is sent. A vote request implies the candidate's own
+    /// vote: without it, the candidate could crash, campaign in that term again and reuse the responses.
+    pub fn sent(&self, member: &Member, message: &Message) -> Result<(), Violation> {
+        let Message { kind, term, .. } = *message;
+        let candidate = match kind {
+            MessageType::Vote => member.id,
+            MessageType::VoteResp if !message.reject => message.to,
+            _ => return Ok(()),
+        };
+        if member.has_voted_durably(term, candidate) {
+            return Ok(());
+        }
+        violation(
+            "durable before sent",
+            format!("member {} sends {kind:?} in term {term} before its vote is on its disk", member.id),
+        )
     }
 
     /// Checks that all members have the same state at `index`, after an entry or a snapshot.

@@ -10,6 +10,9 @@
 //! | log matching | an entry's index and term determine its content and the term before it |
 //! | leader completeness | a leader holds everything that was committed in earlier terms |
 //! | commit rule | an entry that a leader commits is durable on a quorum |
+//! | durable before sent | a member's vote is on its disk when it grants or requests a vote |
+//! | durable before applied | an entry is on a member's disk when it is released for applying |
+//! | stable log | reporting a finished write changes no entry of the core's log |
 //! | state machine safety | equal entry and equal state at equal applied index |
 //! | no stale read | a read's index is not below any commit index at the time of the call |
 //!

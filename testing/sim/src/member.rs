@@ -5,9 +5,10 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use raft::{
     ConfChangeV2, ConfState, Entry, EntryId, EntryKind, HardState, Index, MemoryStorage, Message, NodeId,
-    Persist, RawNode, ReadState, Snapshot, Storage, Synced, Term,
+    Persist, PersistAck, RawNode, ReadState, Snapshot, Storage, Synced, Term,
 };
 
+use crate::check::Violation;
 use crate::plan::{Founding, Plan, StorageAppend};
 use crate::rng::{Rng, fold_hash};
 
@@ -34,6 +35,13 @@ struct Write {
     synced: Synced,
 }
 
+/// A durable write that has not been reported to the raft core.
+struct Receipt {
+    entries: Vec<Entry>,
+    snapshot: Option<Snapshot>,
+    ack: PersistAck,
+}
+
 enum ToApply {
     Entry(Entry),
     /// Must not be installed before it is durable.
@@ -47,6 +55,7 @@ pub struct Running {
     pub node: RawNode<MemoryStorage>,
     pub machine: Machine,
     writes: VecDeque<Write>,
+    receipts: VecDeque<Receipt>,
     to_apply: VecDeque<ToApply>,
 }
 
@@ -101,7 +110,13 @@ impl Member {
         let config = raft::Config { applied: machine.applied, ..plan.config(self.id, seed) };
         let node = RawNode::new(config, storage)?;
         self.incarnation += 1;
-        self.running = Some(Running { node, machine, writes: VecDeque::new(), to_apply: VecDeque::new() });
+        self.running = Some(Running {
+            node,
+            machine,
+            writes: VecDeque::new(),
+            receipts: VecDeque::new(),
+            to_apply: VecDeque::new(),
+        });
         Ok(())
     }
 
@@ -163,22 +178,41 @@ impl Member {
     pub fn finish_writes(&mut self, count: usize) -> Vec<Message> {
         let Some(running) = &mut self.running else { return Vec::new() };
         let count = count.min(running.writes.len());
-        let finished: Vec<Write> = running.writes.drain(..count).collect();
-        for write in &finished {
-            self.disk.write(write);
-        }
         let mut messages = Vec::new();
-        for write in finished {
-            if self.storage_append == StorageAppend::WhenDurable {
-                put_into_storage(running.node.storage_mut(), &write.entries, write.snapshot.as_ref());
-            }
-            if let Some(durable) = &write.snapshot {
-                running.note_durable(durable.index());
-            }
-            messages.extend(write.synced.messages);
-            running.node.persisted(write.synced.ack);
+        for write in running.writes.drain(..count) {
+            self.disk.write(&write);
+            let Write { entries, snapshot, synced, .. } = write;
+            messages.extend(synced.messages);
+            running.receipts.push_back(Receipt { entries, snapshot, ack: synced.ack });
         }
         messages
+    }
+
+    pub fn receipts_waiting(&self) -> usize {
+        self.running.as_ref().map_or(0, |running| running.receipts.len())
+    }
+
+    /// Reports the oldest `count` finished writes to the raft core. Fails if that changes an entry of its log,
+    /// which means that the core dropped its own copy while a superseded write was still to come.
+    pub fn deliver_receipts(&mut self, count: usize) -> Result<(), Violation> {
+        let Some(running) = &mut self.running else { return Ok(()) };
+        for _ in 0..count {
+            let Some(Receipt { entries, snapshot, ack }) = running.receipts.pop_front() else { break };
+            let before = running.ids_at(&entries);
+            if self.storage_append == StorageAppend::WhenDurable {
+                put_into_storage(running.node.storage_mut(), &entries, snapshot.as_ref());
+            }
+            if let Some(durable) = &snapshot {
+                running.note_durable(durable.index());
+            }
+            running.node.persisted(ack);
+            if let Some(lost) = before.iter().find(|id| running.node.entry_term(id.index) != Some(id.term)) {
+                let what =
+                    format!("a superseded write replaced entry {lost} in the log of member {}", self.id);
+                return Err(Violation { property: "stable log", what });
+            }
+        }
+        Ok(())
     }
 
     /// Applies the next entry or snapshot.
@@ -232,6 +266,10 @@ impl Member {
         if index == Index::ZERO || self.disk.hard_state.commit < index {
             return false;
         }
+        if running.receipts.iter().any(|receipt| receipt.snapshot.is_some()) {
+            // The disk already holds a newer snapshot from the leader.
+            return false;
+        }
         let (conf_state, data) = (machine.conf_state.clone(), encode_machine(machine));
         let storage = running.node.storage_mut();
         if storage.last_index() < index
@@ -278,6 +316,12 @@ impl Member {
         output
     }
 
+    /// Returns whether the disk rules out any other vote in `term`: it holds this vote or a later term.
+    pub fn has_voted_durably(&self, term: Term, candidate: NodeId) -> bool {
+        let durable = self.disk.hard_state;
+        durable.term > term || (durable.term == term && durable.vote == Some(candidate))
+    }
+
     /// Returns whether the disk holds this entry or a snapshot that covers it.
     pub fn holds_durably(&self, index: Index, term: Term) -> bool {
         index < self.disk.log.first_index() || self.disk.log.term(index) == Ok(term)
@@ -285,6 +329,12 @@ impl Member {
 }
 
 impl Running {
+    /// Returns the ids that the core's log holds at the indexes of `entries`.
+    fn ids_at(&self, entries: &[Entry]) -> Vec<EntryId> {
+        let id_at = |index| Some(EntryId { term: self.node.entry_term(index)?, index });
+        entries.iter().filter_map(|entry| id_at(entry.index)).collect()
+    }
+
     fn note_durable(&mut self, index: Index) {
         for waiting in &mut self.to_apply {
             if let ToApply::Snapshot { snapshot, is_durable } = waiting {

@@ -79,6 +79,11 @@ impl Network {
         }
     }
 
+    /// Cuts a link in both directions.
+    pub fn cut_link(&mut self, one: NodeId, other: NodeId) {
+        self.cut.extend([(one, other), (other, one)]);
+    }
+
     pub fn heal(&mut self) {
         self.cut.clear();
     }

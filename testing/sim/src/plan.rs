@@ -51,6 +51,10 @@ pub struct Plan {
     pub refuses_changes: bool,
     /// Election storm: members often campaign simultaneously and restart right after a crash.
     pub is_storm: bool,
+    /// A member that reports finished writes to its raft core long after it has sent their messages.
+    pub late_receipts: Option<NodeId>,
+    /// Per mille of new leaders that at once lose all links, except to the member with late receipts.
+    pub isolated_leaders: u64,
     pub weights: Weights,
 }
 
@@ -71,6 +75,8 @@ pub struct Weights {
     pub partition: u64,
     pub heal: u64,
     pub slow_disk: u64,
+    pub pause: u64,
+    pub resume: u64,
 }
 
 impl Plan {
@@ -110,9 +116,39 @@ impl Plan {
             low_hints: rng.pick(&[0, 0, 300]),
             refuses_changes: rng.chance(400),
             is_storm: false,
+            late_receipts: rng.chance(200).then_some(1),
+            isolated_leaders: 0,
             weights: Weights::draw(rng),
         };
-        if rng.chance(500) { plan.into_storm(rng) } else { plan }
+        match rng.below(20) {
+            0..9 => plan,
+            9..18 => plan.into_storm(rng),
+            _ => plan.into_rival_leaders(),
+        }
+    }
+
+    /// Switches to leaders that reach only one follower, as in figure 8 of the Raft paper. They replace and
+    /// restore each other's entries there, while the receipt for the first write is still pending.
+    fn into_rival_leaders(mut self) -> Plan {
+        // The three members without the last leader's entries can elect its rival.
+        self.members = 5;
+        self.founders = 5;
+        self.late_receipts = Some(1);
+        self.isolated_leaders = 700;
+        self.disk_pace = 5;
+        // Little traffic and few other faults let elections follow each other quickly.
+        self.raft.election_ticks = 10;
+        self.loss = self.loss.min(10);
+        self.reordering = self.reordering.min(50);
+        self.weights = Weights {
+            propose: 30,
+            read: 10,
+            compact: self.weights.compact,
+            crash: 1,
+            restart: 800,
+            ..Weights::default()
+        };
+        self
     }
 
     /// Switches to few members and constant elections, which exposes lost votes and wrong commits of old
@@ -162,6 +198,8 @@ impl Plan {
             low_hints: 0,
             refuses_changes: false,
             is_storm: false,
+            late_receipts: None,
+            isolated_leaders: 0,
             weights: Weights::default(),
         }
     }
@@ -190,6 +228,8 @@ impl Weights {
             partition: maybe(10),
             heal: 12,
             slow_disk: maybe(10),
+            pause: maybe(8),
+            resume: 8,
         }
     }
 }

@@ -260,7 +260,7 @@ impl Timeline {
             Event::Tick => self.tick(at),
             Event::Propose => self.propose(at),
             Event::Arrive { sender, message } => self.arrive(at, sender, *message)?,
-            Event::Synced { count } => self.synced(at, count),
+            Event::Synced { count } => self.synced(at, count)?,
             Event::Refused { by } => self.refused(at, by),
         }
         self.checker.check_member(&self.members[at], &self.members)?;
@@ -317,14 +317,15 @@ impl Timeline {
         }
     }
 
-    fn synced(&mut self, at: usize, count: usize) {
+    fn synced(&mut self, at: usize, count: usize) -> Result<(), Violation> {
         self.states[at].disk_is_busy = false;
         if self.states[at].disk_is_stalled {
-            return;
+            return Ok(());
         }
         let messages = self.members[at].finish_writes(count);
         self.states[at].oldest_write = self.members[at].has_write().then_some(self.now);
-        self.send(at, messages);
+        self.send(at, messages)?;
+        self.members[at].deliver_receipts(count)
     }
 
     // ---- effects ----
@@ -336,7 +337,7 @@ impl Timeline {
                 self.checker.appended(at as u64 + 1, *term_before, entries)?;
             }
             self.checker.handed_out(&self.members[at], &output.committed)?;
-            self.send(at, output.messages);
+            self.send(at, output.messages)?;
             self.start_sync(at);
             if !self.members[at].has_entry_to_apply() {
                 break;
@@ -362,9 +363,10 @@ impl Timeline {
         Ok(())
     }
 
-    fn send(&mut self, at: usize, messages: Vec<Message>) {
+    fn send(&mut self, at: usize, messages: Vec<Message>) -> Result<(), Violation> {
         let sender = at as u64 + 1;
         for message in messages {
+            self.checker.sent(&self.members[at], &message)?;
             let to = message.to as usize - 1;
             let wait = self.between(self.conditions.link.clone());
             let arrival = self.links.entry((sender, message.to)).or_default();
@@ -372,6 +374,7 @@ impl Timeline {
             let wait = *arrival - self.now;
             self.schedule(to, wait, Event::Arrive { sender, message: Box::new(message) });
         }
+        Ok(())
     }
 
     fn start_sync(&mut self, at: usize) {

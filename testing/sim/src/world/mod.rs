@@ -1,5 +1,6 @@
 //! The main loop: random events and faults, followed by a fault-free recovery.
 
+mod leader_faults;
 mod recovery;
 
 use std::fmt;
@@ -15,6 +16,10 @@ use crate::member::Member;
 use crate::network::{Envelope, Network};
 use crate::plan::Plan;
 use crate::rng::Rng;
+use leader_faults::Paused;
+
+/// Per mille of disk events in which late receipts are delivered. The delay spans a few elections.
+const LATE_RECEIPT_SPEED: u64 = 30;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Event {
@@ -35,6 +40,8 @@ enum Event {
     Partition,
     Heal,
     SlowDisk,
+    Pause,
+    Resume,
 }
 
 /// Counters that show how much a run exercised.
@@ -115,6 +122,7 @@ pub struct World {
     rng: Rng,
     members: Vec<Member>,
     network: Network,
+    paused: Option<Paused>,
     checker: Checker,
     weights: Vec<(u64, Event)>,
     next_payload: u64,
@@ -157,6 +165,8 @@ impl World {
             (weights.partition, Event::Partition),
             (weights.heal, Event::Heal),
             (weights.slow_disk, Event::SlowDisk),
+            (weights.pause, Event::Pause),
+            (weights.resume, Event::Resume),
         ];
         let founders = ConfState::of_voters(1..=plan.founders);
         World {
@@ -165,6 +175,7 @@ impl World {
             rng,
             members,
             network: Network::default(),
+            paused: None,
             checker: Checker::default(),
             weights,
             next_payload: 1,
@@ -189,7 +200,7 @@ impl World {
     /// Runs one random event and checks the affected members.
     pub fn step(&mut self) -> Result<(), Violation> {
         let event = self.rng.weighted(&self.weights);
-        let at = self.rng.index(self.members.len());
+        let at = self.pick_unpaused();
         match event {
             Event::Deliver => {
                 // Deliver several messages, or the network would be the bottleneck of every run.
@@ -199,7 +210,7 @@ impl World {
                 return Ok(());
             }
             Event::Tick => self.with_node(at, |node, _| node.tick()),
-            Event::Disk => self.disk_turn(at),
+            Event::Disk => self.disk_turn(at)?,
             Event::Apply => return self.apply_turn(at),
             Event::Propose => self.propose(at),
             Event::Read => self.read(at),
@@ -213,7 +224,7 @@ impl World {
                 if self.plan.is_storm && self.rng.chance(500) {
                     self.check_member(at)?;
                     self.pump(at)?;
-                    let rival = self.rng.index(self.members.len());
+                    let rival = self.pick_unpaused();
                     self.with_node(rival, |node, _| node.campaign());
                     self.check_member(rival)?;
                     self.pump(rival)?;
@@ -230,6 +241,8 @@ impl World {
             Event::Partition => self.network.partition(self.plan.members, &mut self.rng),
             Event::Heal => self.network.heal(),
             Event::SlowDisk => self.members[at].has_slow_disk ^= true,
+            Event::Pause => self.pause_leader(),
+            Event::Resume => return self.resume(),
         }
         self.check_member(at)?;
         // Sometimes leave the effects pending, as a busy driver would.
@@ -296,7 +309,12 @@ impl World {
     }
 
     fn check_member(&mut self, at: usize) -> Result<(), Violation> {
-        self.checker.check_member(&self.members[at], &self.members)
+        let elections = self.checker.elections;
+        self.checker.check_member(&self.members[at], &self.members)?;
+        if self.checker.elections > elections && self.rng.chance(self.plan.isolated_leaders) {
+            self.isolate_leader(self.members[at].id);
+        }
+        Ok(())
     }
 
     /// Collects and checks a member's effects, and sends its messages.
@@ -311,13 +329,14 @@ impl World {
         for read in &output.reads {
             self.checker.read_answered(id, read)?;
         }
-        self.send_all(at, output.messages);
+        self.send_all(at, output.messages)?;
         self.check_member(at)
     }
 
-    fn send_all(&mut self, at: usize, messages: Vec<Message>) {
+    fn send_all(&mut self, at: usize, messages: Vec<Message>) -> Result<(), Violation> {
         let sender = self.members[at].id;
         for mut message in messages {
+            self.checker.sent(&self.members[at], &message)?;
             let is_rejection = message.kind == MessageType::AppResp && message.reject;
             if is_rejection && self.rng.chance(self.plan.low_hints) {
                 message.reject_hint = Index(self.rng.below(message.reject_hint.0.saturating_add(1).max(1)));
@@ -333,6 +352,7 @@ impl World {
                 self.lose(&lost);
             }
         }
+        Ok(())
     }
 
     fn deliver_one(&mut self) -> Result<(), Violation> {
@@ -345,7 +365,7 @@ impl World {
         if self.rng.chance(self.plan.duplication) {
             self.network.put_back(envelope.clone());
         }
-        self.deliver(envelope)
+        self.deliver_or_hold(envelope)
     }
 
     /// Reports a lost message to its sender: always for a snapshot, sometimes otherwise.
@@ -385,15 +405,23 @@ impl World {
         if self.rng.chance(800) { self.pump(at) } else { Ok(()) }
     }
 
-    fn disk_turn(&mut self, at: usize) {
+    fn disk_turn(&mut self, at: usize) -> Result<(), Violation> {
         let member = &mut self.members[at];
         let is_stuck = member.has_slow_disk && !self.rng.chance(self.plan.slow_disk_speed);
-        if is_stuck || !member.has_write() {
-            return;
+        if is_stuck {
+            return Ok(());
         }
         let count = 1 + self.rng.index(3);
         let messages = member.finish_writes(count);
-        self.send_all(at, messages);
+        self.send_all(at, messages)?;
+        let member = &mut self.members[at];
+        if self.plan.late_receipts != Some(member.id) {
+            member.deliver_receipts(usize::MAX)
+        } else if self.rng.chance(LATE_RECEIPT_SPEED) {
+            member.deliver_receipts(self.rng.index(member.receipts_waiting() + 1))
+        } else {
+            Ok(())
+        }
     }
 
     fn apply_turn(&mut self, at: usize) -> Result<(), Violation> {

@@ -18,6 +18,8 @@ struct Goal {
 impl World {
     /// Stops all faults and checks that the cluster recovers.
     pub(super) fn recover(&mut self) -> Result<(), Violation> {
+        self.plan.isolated_leaders = 0;
+        self.resume()?;
         self.network.heal();
         self.plan.loss = 0;
         self.plan.duplication = 0;
@@ -81,7 +83,8 @@ impl World {
             for at in 0..self.members.len() {
                 self.pump(at)?;
                 let messages = self.members[at].finish_writes(usize::MAX);
-                self.send_all(at, messages);
+                self.send_all(at, messages)?;
+                self.members[at].deliver_receipts(usize::MAX)?;
                 self.pump(at)?;
                 while self.members[at].has_entry_to_apply() {
                     self.apply_one(at)?;
