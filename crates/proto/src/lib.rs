@@ -1,6 +1,6 @@
 //! Messages of etcd's client API, of its raft log, of its peer protocol and of its files.
 //!
-//! The modules are named after etcd's protobuf packages and are generated at build time from the files in
+//! The modules are named after etcd's protobuf packages. `cargo test -p proto` generates them from the files in
 //! `proto/`. `bytes` fields are [`bytes::Bytes`], so decoding from `Bytes` copies no payload. The feature
 //! `client` adds tonic client stubs.
 
@@ -8,14 +8,14 @@ pub mod rpc;
 pub mod version;
 
 /// An encoded `FileDescriptorSet` of all packages, for looking up field names and types at run time.
-pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 
 macro_rules! package {
     ($(#[$doc:meta])* $module:ident, $name:literal) => {
         $(#[$doc])*
         #[allow(clippy::all, clippy::unwrap_used, missing_docs)]
         pub mod $module {
-            include!(concat!(env!("OUT_DIR"), "/", $name, ".rs"));
+            include!(concat!("generated/", $name, ".rs"));
         }
     };
 }

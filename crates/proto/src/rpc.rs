@@ -1,7 +1,7 @@
 //! The RPCs of all services, listed at build time from the protobuf descriptors.
 
 /// Every RPC that the `.proto` files declare.
-pub static ALL: &[Rpc] = &include!(concat!(env!("OUT_DIR"), "/rpcs.rs"));
+pub static ALL: &[Rpc] = &include!("generated/rpcs.rs");
 
 /// One method of a gRPC service.
 #[derive(Debug)]

@@ -205,7 +205,7 @@ fn rust_files(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
-        let is_build_output = path.file_name().is_some_and(|name| name == "target");
+        let is_build_output = path.file_name().is_some_and(|name| name == "target" || name == "generated");
         if path.is_dir() && !is_build_output {
             found.extend(rust_files(&path)?);
         } else if path.extension().is_some_and(|extension| extension == "rs") {

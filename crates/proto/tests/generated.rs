@@ -1,8 +1,9 @@
-//! Compiles the .proto files with protox, so that no protoc is needed.
+//! Keeps `src/generated` equal to the output of the .proto files. The generated code is checked in, because
+//! building the generators would add half a minute to every user's first build.
 
 use std::error::Error;
 use std::fs;
-use std::path::PathBuf;
+use std::path::Path;
 
 use prost::Message as _;
 use protox::prost_reflect::prost_types::FileDescriptorSet;
@@ -23,14 +24,32 @@ const FILES: [&str; 13] = [
     "trace.proto",
 ];
 
-fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo:rerun-if-changed=proto");
+/// Rewrites outdated files and then fails, so the second run passes.
+#[test]
+fn the_generated_code_is_current() -> Result<(), Box<dyn Error>> {
+    let fresh = tempfile::tempdir()?;
+    generate(fresh.path())?;
+    let mut rewritten = Vec::new();
+    for entry in fs::read_dir(fresh.path())? {
+        let entry = entry?;
+        let stored = Path::new("src/generated").join(entry.file_name());
+        let content = fs::read(entry.path())?;
+        if fs::read(&stored).ok().as_ref() != Some(&content) {
+            fs::write(&stored, content)?;
+            rewritten.push(stored);
+        }
+    }
+    assert!(rewritten.is_empty(), "regenerated {rewritten:?}; commit the changes");
+    Ok(())
+}
+
+/// Compiles the .proto files with protox, so that no protoc is needed.
+fn generate(out_dir: &Path) -> Result<(), Box<dyn Error>> {
     let files = FILES.iter().chain(&["health.proto"]);
     let mut descriptors = protox::compile(files, ["proto"])?;
     for file in &mut descriptors.file {
         file.source_code_info = None; // Drops the comments.
     }
-    let out_dir = PathBuf::from(std::env::var("OUT_DIR")?);
     fs::write(out_dir.join("descriptors.bin"), descriptors.encode_to_vec())?;
     fs::write(out_dir.join("rpcs.rs"), rpc_table(&descriptors))?;
 
@@ -40,7 +59,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     config.type_attribute(".", "#[allow(clippy::large_enum_variant)]");
     tonic_prost_build::configure()
         .build_server(false)
-        .build_client(std::env::var_os("CARGO_FEATURE_CLIENT").is_some())
+        .out_dir(out_dir)
+        .client_mod_attribute(".", r#"#[cfg(feature = "client")]"#)
         .build_transport(false)
         .compile_fds_with_config(descriptors, config)?;
     Ok(())
