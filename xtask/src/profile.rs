@@ -30,6 +30,15 @@ const LOADS: [&[&str]; 5] = [
     &["--tls", "--rows", "start10m,defrag10m", "--quick", "--dir", "/var/tmp"],
 ];
 
+/// The compiler optimises a function for size if the profile says that it never ran, which shortens the build.
+/// These crates and modules do heavy work that the loads may miss, so the profile does not say that of them.
+const NEVER_COLD: [&str; 4] = [
+    "apply|bolt|crc32c|lease|mvcc|storage|wal",
+    "base64|json_gateway|prost_reflect(7|..)dynamic|serde_json(.|..)(ser|read)|relay",
+    "bcrypt|blowfish|sha2",
+    "crc32fast|flate2|miniz_oxide",
+];
+
 fn profile(_: &[String]) -> Result<(), Failure> {
     let tool = llvm_profdata()?;
     let folder = shell::target().join("profile");
@@ -47,11 +56,25 @@ fn profile(_: &[String]) -> Result<(), Failure> {
         shell::run("load", &mut bench)?;
     }
     let pgo = pgo();
-    let mut merge = Process::new(tool);
-    merge.args(["merge", "--sparse", "--output"]).arg(pgo.join("etcd.profdata")).arg(&raw);
-    shell::run("merge", &mut merge)?;
+    merge(&tool, &raw, &pgo.join("etcd.profdata"))?;
     fs::write(pgo.join("made-by"), output(&mut command("rustc", &["--version"]))?)?;
     Ok(fs::write(pgo.join("made-for"), libraries()?)?)
+}
+
+/// Merges the counters of all runs. Functions that never ran are left out if they belong to [`NEVER_COLD`].
+fn merge(tool: &Path, raw: &Path, profile: &Path) -> Result<(), Failure> {
+    let merge = |options: &[&str], inputs: &[&Path], output: &Path| {
+        shell::run(
+            "merge",
+            Process::new(tool).arg("merge").args(options).args(inputs).arg("--output").arg(output),
+        )
+    };
+    // In a mangled name, a crate or module stands between lengths, or between `$` and dots.
+    let pattern = format!("(^|[0-9$.])({})[0-9.]", NEVER_COLD.join("|"));
+    let (listed, others) = (raw.with_file_name("listed.profdata"), raw.with_file_name("others.profdata"));
+    merge(&["--sparse", "--function", &pattern], &[raw], &listed)?;
+    merge(&["--no-function", &pattern], &[raw], &others)?;
+    merge(&[], &[&listed, &others], profile)
 }
 
 /// Warns if the libraries have changed since the profile was recorded.
