@@ -15,7 +15,7 @@ use super::certificate::Purpose;
 use super::chain::{Presented, Roots};
 use super::files::ReloadedCertificate;
 use super::verify_error::VerifyError;
-use super::{TlsError, TlsOptions, TlsVersion, cipher, signature};
+use super::{TlsError, TlsOptions, TlsVersion, cipher, provider, signature};
 
 /// TLS options for outgoing connections.
 #[derive(Clone, Debug, Default)]
@@ -44,7 +44,7 @@ impl DialOptions {
     /// # Errors
     /// Fails if a file or an option is unusable.
     pub fn client_config(&self) -> Result<Arc<ClientConfig>, TlsError> {
-        let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+        let mut provider = provider::for_client();
         provider.cipher_suites = cipher::select(&self.cipher_suites, &provider.cipher_suites)?;
         let provider = Arc::new(provider);
         let versions = TlsOptions::versions(self.min_version, self.max_version)?;

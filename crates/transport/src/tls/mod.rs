@@ -19,6 +19,7 @@ pub mod fuzzing;
 pub mod names;
 mod pem;
 mod policies;
+mod provider;
 pub mod san;
 mod signature;
 #[cfg(test)]
@@ -109,7 +110,7 @@ impl TlsOptions {
     /// # Errors
     /// Fails if a file or an option is unusable.
     pub fn server_config(&self, hosts: &[String]) -> Result<Arc<ServerConfig>, TlsError> {
-        let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+        let mut provider = provider::for_server();
         provider.cipher_suites = cipher::select(&self.cipher_suites, &provider.cipher_suites)?;
         let provider = Arc::new(provider);
         let versions = TlsOptions::versions(self.min_version, self.max_version)?;
