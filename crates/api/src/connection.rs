@@ -19,10 +19,10 @@ use tokio::sync::watch;
 use transport::dns::Lookups;
 use transport::tls::names::common_name;
 use transport::tls::san;
-use transport::{Prefixed, Rejected, Secured, Security, Stream, log_rejected};
+use transport::{ClientStream, Prefixed, Rejected, Secured, Security, Stream, log_rejected};
 
-use crate::authority::RepairingStream;
 use crate::authority::activity::Activity;
+use crate::authority::{BATCH_BYTES, RepairingStream};
 use crate::config::{Keepalive, Serves};
 use crate::grpc::body::BoxFuture;
 use crate::grpc::call::Connection;
@@ -51,6 +51,8 @@ const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 const _: () = assert!(STREAM_WINDOW_BYTES / 8 * 256 <= CONNECTION_WINDOW_BYTES / 2);
 /// Response bytes buffered per call while the client's window is full.
 const SEND_BUFFER_BYTES: usize = 256 * 1024;
+/// Encrypted bytes buffered per connection. A whole batch of writes fits, so it takes one system call.
+const TLS_BUFFER_BYTES: usize = 2 * BATCH_BYTES;
 /// Maximum size of a request's headers. grpc-go allows 16 MiB, but no real token comes near 1 MiB.
 const HEADER_LIST_BYTES: u32 = 1 << 20;
 /// Maximum number of streams that were reset before being accepted. Go cancels calls in bursts, so h2's
@@ -97,7 +99,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, stream: Stream, remote: String, s
         // There are no calls to wait for yet.
         () = stopped(stop.clone()) => return,
     };
-    let secured = match securing {
+    let mut secured = match securing {
         Ok(secured) => secured,
         Err(Rejected::Silent) => return,
         Err(Rejected::Handshake { server_name, error }) => {
@@ -123,10 +125,14 @@ pub(crate) async fn serve(shared: Arc<Shared>, stream: Stream, remote: String, s
         Secured::Plain(_) | Secured::Tls(_) => None,
     };
     let connection = Connection { remote, common_name, activity: Arc::default(), socket: Mutex::default() };
-    match secured {
-        Secured::Plain(stream) => serve_http(shared, stream, connection, Via::Plain, stop).await,
-        Secured::Tls(stream) => serve_http(shared, *stream, connection, Via::Tls, stop).await,
-    }
+    let via = match &mut secured {
+        Secured::Plain(_) => Via::Plain,
+        Secured::Tls(stream) => {
+            stream.get_mut().1.set_buffer_limit(Some(TLS_BUFFER_BYTES));
+            Via::Tls
+        }
+    };
+    serve_http(shared, secured, connection, via, stop).await;
 }
 
 /// Serves HTTP/1 or HTTP/2 on a plaintext stream or an established TLS stream.
@@ -137,7 +143,7 @@ pub(crate) async fn serve_http<S>(
     via: Via,
     stop: watch::Receiver<bool>,
 ) where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    S: ClientStream,
 {
     let reading = tokio::select! {
         first = tokio::time::timeout(HEADER_READ_TIMEOUT, read_first(&mut stream)) => first,
@@ -181,7 +187,7 @@ async fn serve_h2<S>(
     via: Via,
     stop: watch::Receiver<bool>,
 ) where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    S: ClientStream,
 {
     // Compat: etcd enforces its ping policy only where grpc-go owns the connection. That excludes a TLS port
     // shared by gRPC and HTTP.

@@ -10,7 +10,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use server::low_priority;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio_rustls::server::TlsStream;
 use transport::tls::{TlsError, san};
@@ -135,13 +134,15 @@ async fn accept(local: Arc<Local>, peers: Arc<Peers>, acceptor: Acceptor, securi
         let (local, peers, security) = (local.clone(), peers.clone(), security.clone());
         tokio::spawn(async move {
             match security.secure(stream).await {
-                Ok(Secured::Plain(stream)) => serve_http(local, peers, stream, Version::Http1, slot).await,
+                Ok(stream @ Secured::Plain(_)) => {
+                    serve_http(local, peers, stream, Version::Http1, slot).await
+                }
                 Ok(Secured::Tls(stream)) => {
                     if local.config.skip_client_san_verification
                         || san::admits(&stream, &remote, &local.dialer.lookups, "peer").await
                     {
                         let version = Version::negotiated(&stream);
-                        serve_http(local, peers, *stream, version, slot).await;
+                        serve_http(local, peers, Secured::Tls(stream), version, slot).await;
                     }
                 }
                 Err(Rejected::Handshake { server_name, error }) => {
@@ -169,15 +170,13 @@ impl Version {
     }
 }
 
-async fn serve_http<S>(
+async fn serve_http(
     local: Arc<Local>,
     peers: Arc<Peers>,
-    stream: S,
+    stream: Secured,
     version: Version,
     slot: OwnedSemaphorePermit,
-) where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
+) {
     let (taking, mut taken) = oneshot::channel();
     // Only the first request may take the connection over. Later, hyper may still be buffering an earlier
     // response.

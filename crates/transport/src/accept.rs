@@ -8,11 +8,11 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
-use tokio_rustls::server::TlsStream;
 use tracing::field;
 
 use crate::handshakes::{EOF, Handshakes};
 use crate::listen::Stream;
+use crate::secured::Secured;
 use crate::tls::HANDSHAKE_TIMEOUT;
 use crate::tls::names::Names;
 
@@ -21,12 +21,6 @@ const TLS_HANDSHAKE_RECORD: u8 = 0x16;
 
 /// An accepted stream that replays the byte read to detect TLS.
 pub type Raw = Prefixed<Stream>;
-
-/// A stream that is ready for HTTP.
-pub enum Secured {
-    Plain(Raw),
-    Tls(Box<TlsStream<Raw>>),
-}
 
 /// Why a client is not served.
 #[derive(Debug, PartialEq, Eq)]

@@ -12,7 +12,8 @@ use rustls::ServerConfig;
 use tokio::runtime::{Builder, Runtime};
 use tokio_rustls::TlsAcceptor;
 
-use crate::accept::{Raw, Rejected, Secured};
+use crate::accept::{Raw, Rejected};
+use crate::secured::Secured;
 use crate::tls::{HANDSHAKE_TIMEOUT, TlsError, error_text};
 
 /// The error text for a client that disconnected during the handshake.

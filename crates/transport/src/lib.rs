@@ -10,10 +10,12 @@ pub mod dns;
 mod handshakes;
 pub mod listen;
 pub mod redact;
+mod secured;
 pub mod tls;
 mod url;
 
-pub use accept::{Prefixed, Raw, Rejected, Secured, Security, log_rejected};
+pub use accept::{Prefixed, Raw, Rejected, Security, log_rejected};
 pub use handshakes::{HandshakePriority, Handshakes};
 pub use listen::{Acceptor, BoundSocket, Connects, Stream};
+pub use secured::{ClientStream, Secured};
 pub use url::{ListenUrl, ListenUrlError, Scheme, SocketOptions};

@@ -12,6 +12,7 @@
 //! (`--grpc-keepalive-min-time`) in this layer too.
 
 pub(crate) mod activity;
+mod batch;
 mod frames;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
@@ -21,4 +22,5 @@ mod outgoing;
 mod ping;
 mod stream;
 
+pub(crate) use batch::BATCH_BYTES;
 pub(crate) use stream::RepairingStream;

@@ -8,20 +8,16 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use transport::ClientStream;
 
 use super::activity::Activity;
+use super::batch::Batch;
 use super::frames::{Scanner, TOO_MANY_PINGS, Violation};
 use super::outgoing::Outgoing;
 use super::ping::{PingPolicy, Verdict};
 
 /// Size of a read when bytes cannot go directly into h2's buffer.
 const READ_BYTES: usize = 8 * 1024;
-/// When this many bytes are buffered, further writes wait until the socket has accepted them.
-const HELD_WRITES_BYTES: usize = 64 * 1024;
-/// A write of at least this size is assumed to be part of a large response.
-const LARGE_WRITE_BYTES: usize = 8 * 1024;
-/// A larger write buffer is freed once it is empty, because most connections are idle.
-const KEPT_WRITES_BYTES: usize = 16 * 1024;
 
 /// A client's HTTP/2 connection with repaired header blocks; see the parent module.
 ///
@@ -48,50 +44,17 @@ pub(crate) struct RepairingStream<S> {
 /// A handle for flushing the connection's write buffer.
 pub(crate) struct Writes<S> {
     /// Never contended, because only the connection's task locks it.
-    shared: Arc<Mutex<Io<S>>>,
+    shared: Arc<Mutex<Batch<S>>>,
 }
 
-struct Io<S> {
-    stream: S,
-    held: Vec<u8>,
-    /// Number of bytes of `held` that have been written.
-    sent: usize,
-    /// Whether `stream` may still buffer written bytes, as TLS does while the socket is full.
-    must_flush: bool,
-}
-
-impl<S: AsyncWrite + Unpin> Io<S> {
-    fn poll_drain(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.sent < self.held.len() {
-            let n = ready!(Pin::new(&mut self.stream).poll_write(cx, &self.held[self.sent..]))?;
-            if n == 0 {
-                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
-            }
-            self.must_flush = true;
-            self.sent += n;
-        }
-        self.sent = 0;
-        if self.held.capacity() > KEPT_WRITES_BYTES {
-            self.held = Vec::new();
-        } else {
-            self.held.clear();
-        }
-        if self.must_flush {
-            ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
-            self.must_flush = false;
-        }
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> Writes<S> {
+impl<S: ClientStream> Writes<S> {
     /// Writes and flushes all buffered bytes.
     pub(crate) fn poll_flush(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.shared.lock().poll_drain(cx)
     }
 }
 
-impl<S> RepairingStream<S> {
+impl<S: ClientStream> RepairingStream<S> {
     /// Wraps `inner`. `first` holds the bytes that were already read from it to detect HTTP/2.
     pub(crate) fn new(
         inner: S,
@@ -100,14 +63,7 @@ impl<S> RepairingStream<S> {
         activity: Arc<Activity>,
     ) -> Self {
         RepairingStream {
-            io: Writes {
-                shared: Arc::new(Mutex::new(Io {
-                    stream: inner,
-                    held: Vec::new(),
-                    sent: 0,
-                    must_flush: false,
-                })),
-            },
+            io: Writes { shared: Arc::new(Mutex::new(Batch::new(inner))) },
             scanner: Scanner::new(),
             held: first.to_vec(),
             held_is_new: !first.is_empty(),
@@ -164,14 +120,14 @@ impl<S> RepairingStream<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for RepairingStream<S> {
+impl<S: ClientStream> AsyncRead for RepairingStream<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         ready!(this.activity.poll_may_read(cx));
         loop {
             if let Some(final_bytes) = &mut this.final_bytes {
                 let mut io = this.io.shared.lock();
-                io.held.append(final_bytes);
+                io.push(&std::mem::take(final_bytes))?;
                 return io.poll_drain(cx);
             }
             if !this.ready.is_empty() {
@@ -223,7 +179,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for RepairingStream<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for RepairingStream<S> {
+impl<S: ClientStream> AsyncWrite for RepairingStream<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(cx, &[io::IoSlice::new(buf)])
     }
@@ -235,24 +191,18 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for RepairingStream<S> {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let mut io = this.io.shared.lock();
-        if io.held.len() >= HELD_WRITES_BYTES {
+        if io.is_full() {
             ready!(io.poll_drain(cx))?;
         }
-        let len: usize = bufs.iter().map(|buf| buf.len()).sum();
-        if len >= LARGE_WRITE_BYTES {
-            // More large writes will follow, so grow the buffer once instead of doubling it repeatedly.
-            let room = HELD_WRITES_BYTES + len - io.held.len();
-            io.held.reserve(room);
-        }
         for buf in bufs {
-            io.held.extend_from_slice(buf);
+            io.push(buf)?;
             // Every response frame resets the strikes: clients ping during a large response to estimate
             // bandwidth.
             if this.outgoing.advance(buf) {
                 this.activity.mark_sent();
             }
         }
-        Poll::Ready(Ok(len))
+        Poll::Ready(Ok(bufs.iter().map(|buf| buf.len()).sum()))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -337,48 +287,5 @@ mod tests {
         let mut sent = Vec::new();
         client.read_to_end(&mut sent).await.unwrap();
         assert!(sent.ends_with(b"too_many_pings"));
-    }
-
-    /// A stream that accepts every write, but returns `Pending` from the first flush after it.
-    #[derive(Default)]
-    struct SlowFlush {
-        flushes: usize,
-        is_held: bool,
-    }
-
-    impl AsyncRead for SlowFlush {
-        fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, _: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-            Poll::Pending
-        }
-    }
-
-    impl AsyncWrite for SlowFlush {
-        fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-            self.is_held = true;
-            Poll::Ready(Ok(buf.len()))
-        }
-
-        fn poll_flush(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-            self.flushes += 1;
-            if std::mem::take(&mut self.is_held) { Poll::Pending } else { Poll::Ready(Ok(())) }
-        }
-
-        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-            Poll::Ready(Ok(()))
-        }
-    }
-
-    /// TLS buffers bytes while the socket is full, and only a later flush sends them.
-    #[tokio::test]
-    async fn a_pending_flush_is_retried() {
-        let mut stage = RepairingStream::new(SlowFlush::default(), b"", None, Arc::default());
-        let writes = stage.writes();
-        let mut cx = Context::from_waker(std::task::Waker::noop());
-        stage.write_all(&frame(0, 1, 1, b"abc")).await.unwrap();
-        assert!(writes.poll_flush(&mut cx).is_pending());
-        assert!(writes.poll_flush(&mut cx).is_ready());
-        let flushes = writes.shared.lock().stream.flushes;
-        assert!(writes.poll_flush(&mut cx).is_ready());
-        assert_eq!((flushes, writes.shared.lock().stream.flushes), (2, 2));
     }
 }
