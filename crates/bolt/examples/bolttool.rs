@@ -247,16 +247,16 @@ fn lookups(tx: &ReadTx, records: u64) -> Result<(), bolt::Error> {
         let mut random = Random(77);
         let started = Instant::now();
         let mut found = 0;
-        let mut finder = bucket.finder();
+        let mut near = [0; 2];
         for number in 0..LOOKUPS {
             let hit = match sequential {
-                true => finder.find(&revision_key(number % records))?.is_some(),
+                true => bucket.find_near(&revision_key(number % records), &mut near)?.is_some(),
                 false => bucket.find(&revision_key(random.next(records)))?.is_some(),
             };
             found += u64::from(hit);
         }
         let rate = LOOKUPS as f64 / started.elapsed().as_secs_f64();
-        let how = if sequential { "finder in order" } else { "random" };
+        let how = if sequential { "in order" } else { "random" };
         println!("lookups, {how}: {found} found, {rate:.0}/s");
     }
     Ok(())

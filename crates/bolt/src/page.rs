@@ -261,6 +261,14 @@ impl Pages {
         Page::parse(id, self.mapping.bytes(offset, (1 + overflow as usize) * page_size), offset)
     }
 
+    /// Prefetches the header and the first elements of page `id`, if the file has that page.
+    pub fn prefetch_header(&self, id: u64) {
+        if id < self.high_water {
+            let offset = id * u64::from(self.page_size);
+            disk::prefetch(self.mapping.bytes(offset, PAGE_HEADER_SIZE + 7 * ELEMENT_SIZE));
+        }
+    }
+
     /// Returns the bytes of `range`. Panics if it exceeds the high-water mark; a range from a page never
     /// does.
     pub fn bytes(&self, range: ValueRef) -> &[u8] {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use crate::cursor::Cursor;
 use crate::db::Shared;
 use crate::error::{Error, Result};
-use crate::finder::Finder;
 use crate::meta::Meta;
 use crate::page::{BucketHeader, DEPTH_MAX, Kind, LeafElement, Page, Pages, ValueRef};
 
@@ -170,11 +169,6 @@ impl<'tx> Bucket<'tx> {
 
     pub fn cursor(&self) -> Cursor<'tx> {
         Cursor::new(*self)
-    }
-
-    /// Returns a finder, which speeds up successive lookups of nearby keys.
-    pub fn finder(&self) -> Finder<'tx> {
-        Finder::new(*self)
     }
 }
 

@@ -6,9 +6,11 @@
 mod mapping;
 pub mod mem;
 mod open_file;
+mod prefetch;
 mod real;
 
 pub use mem::MemDisk;
+pub use prefetch::prefetch;
 pub use real::RealDisk;
 
 use std::io;

@@ -14,7 +14,7 @@ use crate::key_range::{Key, KeyRange};
 use crate::reader::Reader;
 use crate::record::{Record, RecordWriter, put_varint, varint_len};
 use crate::revision::Revision;
-use crate::source::{FileRef, FindHint, MemorySource, RecordSource, SourceError};
+use crate::source::{FileRef, MemorySource, RecordSource, SourceError};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RangeQuery {
@@ -157,6 +157,9 @@ pub struct RangeResult {
 /// Tag of `kvs` in `RangeResponse`: field 2, length-delimited.
 const KVS_TAG: u8 = 2 << 3 | 2;
 
+/// While a record is written, the one this many positions later is prefetched.
+const PREFETCH_AHEAD: usize = 4;
+
 impl RangeResult {
     /// Returns the encoded `mvccpb.KeyValue` at position `at`. Panics if it is out of bounds.
     pub fn record(&self, at: usize) -> &[u8] {
@@ -190,6 +193,9 @@ impl RangeResult {
 
     /// Writes one element of `RangeResponse.kvs`: tag, length, record.
     pub fn write_kv(&self, at: usize, buf: &mut impl BufMut) {
+        if let Some(RecordRef::File(later)) = self.records.get(at + PREFETCH_AHEAD) {
+            self.source.prefetch(*later);
+        }
         let record = self.record(at);
         buf.put_u8(KVS_TAG);
         put_varint(buf, record.len() as u64);
@@ -284,8 +290,7 @@ impl<'a> Reader<'a> {
                 .map(|one| RecordRef::Memory(writer.write(&one.keys_only())))
                 .collect());
         }
-        let mut hint = FindHint::default();
-        selected.iter().map(|one| self.find(one.modification.revision(), &mut hint)).collect()
+        self.find_all(selected.iter().map(|one| one.modification.revision()))
     }
 
     fn resolve_by_value(

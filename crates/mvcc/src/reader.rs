@@ -7,8 +7,13 @@ use crate::error::MvccError;
 use crate::index::KeyIndex;
 use crate::range::{ReadAt, RecordRef};
 use crate::revision::{RecordKey, Revision, RevisionPair};
-use crate::source::{FindHint, SourceError};
+use crate::source::{FileRef, FindHint, SourceError};
 use crate::view::View;
+
+/// Fewer records are looked up one by one, which allocates nothing.
+const WALK_RECORDS_MIN: usize = 8;
+/// A longer list takes several walks, so that their working memory stays in the processor's cache.
+const WALK_RECORDS_MAX: usize = 2048;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Reader<'a> {
@@ -53,19 +58,64 @@ impl<'a> Reader<'a> {
 
     /// Finds the record of a put listed in the index.
     pub fn find(&self, at: RevisionPair, hint: &mut FindHint) -> Result<RecordRef, SourceError> {
-        let pending = match self.open.first() {
-            Some(first) if first.key.revision <= at => Some(find_record(self.open, at)),
-            _ if self.view.pending.holds(at) => Some(self.view.pending.find(at)),
-            _ => None,
-        };
-        match pending {
-            Some(Some(record)) => Ok(RecordRef::Memory(record.value.clone())),
-            Some(None) => Err(SourceError::MissingRecord(at)),
-            None => match self.view.source.find(&RecordKey::put(at).to_bytes(), hint)? {
-                Some(found) => Ok(RecordRef::File(found)),
-                None => Err(SourceError::MissingRecord(at)),
-            },
+        if let Some(record) = self.find_in_memory(at)? {
+            return Ok(record);
         }
+        let found = self.view.source.find(&RecordKey::put(at).to_bytes(), hint)?;
+        found.map(RecordRef::File).ok_or(SourceError::MissingRecord(at))
+    }
+
+    /// Finds the records of many puts, and returns them in the same order. Those in the file are looked up in
+    /// the file's order, in one walk.
+    pub fn find_all(
+        &self,
+        puts: impl ExactSizeIterator<Item = RevisionPair>,
+    ) -> Result<Vec<RecordRef>, SourceError> {
+        if puts.len() < WALK_RECORDS_MIN {
+            let mut hint = FindHint::default();
+            return puts.map(|at| self.find(at, &mut hint)).collect();
+        }
+        let mut records = Vec::with_capacity(puts.len());
+        let mut in_file = Vec::with_capacity(puts.len().min(WALK_RECORDS_MAX));
+        for at in puts {
+            let record = self.find_in_memory(at)?;
+            if record.is_none() {
+                in_file.push((at, records.len()));
+            }
+            records.push(record.unwrap_or(RecordRef::File(FileRef { offset: 0, len: 0 })));
+            if in_file.len() == WALK_RECORDS_MAX {
+                self.fill_from_file(&mut in_file, &mut records)?;
+            }
+        }
+        self.fill_from_file(&mut in_file, &mut records)?;
+        Ok(records)
+    }
+
+    /// Empties `wanted`: looks up each revision, and stores its record at the given position of `records`.
+    fn fill_from_file(
+        &self,
+        wanted: &mut Vec<(RevisionPair, usize)>,
+        records: &mut [RecordRef],
+    ) -> Result<(), SourceError> {
+        wanted.sort_unstable_by_key(|(at, _)| *at);
+        let revisions: Vec<_> = wanted.iter().map(|(at, _)| *at).collect();
+        let found = self.view.source.find_puts(&revisions)?;
+        assert_eq!(found.len(), wanted.len(), "the source returns one result per revision");
+        for ((at, position), found) in wanted.drain(..).zip(found) {
+            records[position] = RecordRef::File(found.ok_or(SourceError::MissingRecord(at))?);
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if the record belongs to the file.
+    fn find_in_memory(&self, at: RevisionPair) -> Result<Option<RecordRef>, SourceError> {
+        let pending = match self.open.first() {
+            Some(first) if first.key.revision <= at => find_record(self.open, at),
+            _ if self.view.pending.holds(at) => self.view.pending.find(at),
+            _ => return Ok(None),
+        };
+        let record = pending.ok_or(SourceError::MissingRecord(at))?;
+        Ok(Some(RecordRef::Memory(record.value.clone())))
     }
 
     pub fn bytes<'r>(&self, record: &'r RecordRef) -> &'r [u8]

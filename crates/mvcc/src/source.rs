@@ -34,8 +34,17 @@ pub trait RecordSource: Send + Sync {
     /// Looks up the value stored under exactly this key.
     fn find(&self, key: &[u8], hint: &mut FindHint) -> Result<Option<FileRef>, SourceError>;
 
+    /// Looks up the puts at `revisions`, which are in ascending order, and returns one result for each.
+    fn find_puts(&self, revisions: &[RevisionPair]) -> Result<Vec<Option<FileRef>>, SourceError> {
+        let mut hint = FindHint::default();
+        revisions.iter().map(|at| self.find(&at.to_bytes(), &mut hint)).collect()
+    }
+
     /// Returns the bytes of a reference that this source returned.
     fn bytes(&self, at: FileRef) -> &[u8];
+
+    /// Announces that the record will be read soon. The source may load it into the processor's cache.
+    fn prefetch(&self, _at: FileRef) {}
 
     /// Visits all pairs with key >= `from` in key order, until `visit` breaks.
     fn scan(&self, from: &[u8], visit: &mut Visit<'_>) -> Result<(), SourceError>;

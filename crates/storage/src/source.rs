@@ -1,9 +1,12 @@
 //! Gives the store access to the `key` bucket through one read transaction.
 
 use bolt::{Bucket as BoltBucket, BucketHandle, ReadTx, ValueRef};
-use mvcc::{FileRef, FindHint, RecordSource, SourceError, Visit};
+use mvcc::{FileRef, FindHint, RecordSource, RevisionPair, SourceError, Visit};
 
 use crate::schema::Bucket;
+
+/// How much of a record is prefetched. The processor detects the sequential read of a longer one by itself.
+const PREFETCH_BYTES: u32 = 2048;
 
 /// Keeps its read transaction open, and with it every page that the transaction sees.
 pub struct FileSource {
@@ -23,6 +26,10 @@ impl FileSource {
     }
 }
 
+fn file_ref(value: ValueRef) -> FileRef {
+    FileRef { offset: value.offset, len: value.len }
+}
+
 fn unreadable(error: bolt::Error) -> SourceError {
     SourceError::Unreadable(error.to_string())
 }
@@ -38,7 +45,18 @@ impl RecordSource for FileSource {
         let mut near = [leaf, branch];
         let found = bucket.find_near(key, &mut near).map_err(unreadable)?;
         [hint.words[1], hint.words[2]] = near;
-        Ok(found.map(|value| FileRef { offset: value.offset, len: value.len }))
+        Ok(found.map(file_ref))
+    }
+
+    fn find_puts(&self, revisions: &[RevisionPair]) -> Result<Vec<Option<FileRef>>, SourceError> {
+        let Some(bucket) = self.bucket() else { return Ok(vec![None; revisions.len()]) };
+        let keys: Vec<_> = revisions.iter().map(|at| at.to_bytes()).collect();
+        let found = bucket.find_sorted(&keys).map_err(unreadable)?;
+        Ok(found.into_iter().map(|value| value.map(file_ref)).collect())
+    }
+
+    fn prefetch(&self, at: FileRef) {
+        disk::prefetch(self.bytes(FileRef { len: at.len.min(PREFETCH_BYTES), ..at }));
     }
 
     fn bytes(&self, at: FileRef) -> &[u8] {

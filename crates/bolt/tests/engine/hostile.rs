@@ -60,7 +60,8 @@ fn walk(tx: &ReadTx) -> Result<(), bolt::Error> {
     while let Some(handle) = handles.pop() {
         let bucket = tx.bucket_at(handle);
         let mut cursor = bucket.cursor();
-        let mut finder = bucket.finder();
+        let mut near = [0; 2];
+        let mut keys = Vec::new();
         let mut entry = cursor.first()?;
         while let Some(found) = entry {
             left -= 1;
@@ -69,11 +70,16 @@ fn walk(tx: &ReadTx) -> Result<(), bolt::Error> {
             }
             if found.is_bucket() {
                 handles.push(found.bucket()?);
-            } else if let Some(range) = finder.find(found.key())? {
+            } else if let Some(range) = bucket.find_near(found.key(), &mut near)? {
                 tx.bytes(range);
             }
             bucket.get(found.key())?;
+            keys.push(found.key());
             entry = cursor.next()?;
+        }
+        keys.sort();
+        for range in bucket.find_sorted(&keys)?.into_iter().flatten() {
+            tx.bytes(range);
         }
         let mut entry = cursor.last()?;
         while entry.is_some() && left > 0 {

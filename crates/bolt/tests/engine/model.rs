@@ -20,7 +20,7 @@ impl Model {
         path.iter().try_fold(self, |model, name| model.buckets.get_mut(name))
     }
 
-    /// Reads the whole database and checks that cursors, finders and lookups agree.
+    /// Reads the whole database and checks that cursors and all kinds of lookup agree.
     pub fn read(tx: &ReadTx) -> Result<Model, Error> {
         Model::read_bucket(tx, tx.root())
     }
@@ -28,7 +28,7 @@ impl Model {
     fn read_bucket(tx: &ReadTx, bucket: Bucket<'_>) -> Result<Model, Error> {
         let mut model = Model { sequence: bucket.sequence(), ..Model::default() };
         let mut cursor = bucket.cursor();
-        let mut finder = bucket.finder();
+        let mut near = [0; 2];
         let mut keys = Vec::new();
         let mut entry = cursor.first()?;
         while let Some(found) = entry {
@@ -40,7 +40,7 @@ impl Model {
             } else {
                 model.values.insert(found.key().to_vec(), found.value().to_vec());
                 assert_eq!(bucket.get(found.key())?, Some(found.value()));
-                assert_eq!(finder.find(found.key())?, Some(found.value_ref()));
+                assert_eq!(bucket.find_near(found.key(), &mut near)?, Some(found.value_ref()));
                 assert_eq!(tx.bytes(found.value_ref()), found.value());
             }
             entry = cursor.next()?;
@@ -56,10 +56,23 @@ impl Model {
             between.push(0);
             let found = cursor.seek(&between)?.map(|entry| entry.key().to_vec());
             assert!(found.as_ref() == Some(&between) || found.as_ref() == Some(&pair[1]));
-            assert!(model.values.contains_key(&between) || finder.get(&between)?.is_none());
+            assert!(model.values.contains_key(&between) || bucket.find_near(&between, &mut near)?.is_none());
         }
+        check_sorted_lookups(bucket, &keys)?;
         Ok(model)
     }
+}
+
+/// Looks up dense and sparse selections of present, repeated and absent keys.
+fn check_sorted_lookups(bucket: Bucket<'_>, keys: &[Vec<u8>]) -> Result<(), Error> {
+    let around = keys.iter().flat_map(|key| [key.clone(), key.clone(), [key, &b"\0"[..]].concat()]);
+    let candidates: Vec<_> = std::iter::once(Vec::new()).chain(around).collect();
+    for step in [1, 50] {
+        let wanted: Vec<_> = candidates.iter().step_by(step).collect();
+        let one_by_one = wanted.iter().map(|key| bucket.find(key)).collect::<Result<Vec<_>, _>>()?;
+        assert_eq!(bucket.find_sorted(&wanted)?, one_by_one);
+    }
+    Ok(())
 }
 
 pub fn options(page_size: u32) -> Options {
