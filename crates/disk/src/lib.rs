@@ -6,14 +6,17 @@
 mod mapping;
 pub mod mem;
 mod open_file;
+mod parallel;
 mod prefetch;
 mod real;
 
 pub use mem::MemDisk;
+pub use parallel::on_all_cores;
 pub use prefetch::prefetch;
 pub use real::RealDisk;
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -134,6 +137,18 @@ pub trait Mapping: Send + Sync + 'static {
     /// Returns the bytes at `offset..offset + len`. The range must lie within the file and must not be
     /// written while the slice lives. The B+tree's copy-on-write guarantees that.
     fn bytes(&self, offset: u64, len: usize) -> &[u8];
+
+    /// Starts reading a range of bytes into the page cache, without waiting for it. This and the next two methods
+    /// affect only speed, and their defaults suit in-memory files.
+    fn prefetch(&self, _range: Range<u64>) {}
+
+    /// Returns the parts of a range that are known not to be in the page cache, in whole pages.
+    fn uncached(&self, _range: Range<u64>) -> Vec<Range<u64>> {
+        Vec::new()
+    }
+
+    /// Marks a range for eviction before other pages, once memory is short. A later read removes the mark.
+    fn evict_first(&self, _range: Range<u64>) {}
 
     /// Locks each page in RAM once it is read. The default does nothing, which suits in-memory files.
     ///

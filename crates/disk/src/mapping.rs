@@ -1,12 +1,18 @@
 //! A read-only memory mapping with address space reserved for the file's growth.
 
+use std::ffi::c_void;
 use std::fs;
 use std::io;
+use std::ops::Range;
 use std::ptr::NonNull;
 
 use rustix::mm::{Advice, MapFlags, MlockFlags, ProtFlags, madvise, mlock_with, mmap, munmap};
+use rustix::param::page_size;
 
 use crate::Mapping;
+
+/// Linux cuts a prefetch off at the device's read-ahead size, which is this by default.
+const PREFETCH_BYTES_MAX: u64 = 128 << 10;
 
 /// The address space of one file. Pages past the file's end become readable when the file grows, so the
 /// mapping never moves and readers never wait for a remap.
@@ -35,6 +41,60 @@ impl Reservation {
         let _ = unsafe { madvise(base, reserve_bytes, Advice::Random) };
         let base = NonNull::new(base.cast::<u8>()).ok_or_else(|| io::Error::other("mapped at address 0"))?;
         Ok(Reservation { base, reserve_bytes })
+    }
+
+    /// Implements [`Mapping::prefetch`] for a file on a disk.
+    pub(crate) fn start_reading(&self, range: Range<u64>) {
+        let range = self.whole_pages(range);
+        for start in range.clone().step_by(PREFETCH_BYTES_MAX as usize) {
+            self.advise(start..range.end.min(start + PREFETCH_BYTES_MAX), Advice::WillNeed);
+        }
+    }
+
+    /// Implements [`Mapping::uncached`] for a file on a disk.
+    pub(crate) fn absent_pages(&self, range: Range<u64>) -> Vec<Range<u64>> {
+        let range = self.whole_pages(range);
+        let len = (range.end - range.start) as usize;
+        let mut states = vec![0_u8; len.div_ceil(page_size())];
+        // SAFETY: the range lies in the mapping, and `states` has one byte for each of its pages.
+        if unsafe { libc::mincore(self.address(range.start), len, states.as_mut_ptr()) } != 0 {
+            return Vec::new();
+        }
+        let (mut absent, mut start) = (Vec::new(), range.start);
+        for run in states.chunk_by(|one, next| one & 1 == next & 1) {
+            let end = start + (run.len() * page_size()) as u64;
+            absent.extend((run[0] & 1 == 0).then_some(start..end));
+            start = end;
+        }
+        absent
+    }
+
+    /// Implements [`Mapping::evict_first`] for a file on a disk. Needs Linux 5.4.
+    pub(crate) fn deactivate(&self, range: Range<u64>) {
+        self.advise(range, Advice::LinuxCold);
+    }
+
+    /// Removes a range from the page tables. It stays cached and readable.
+    pub(crate) fn clear_page_tables(&self, range: Range<u64>) {
+        self.advise(range, Advice::LinuxDontNeed);
+    }
+
+    /// Ignores errors, because the advice affects only speed.
+    fn advise(&self, range: Range<u64>, advice: Advice) {
+        let Range { start, end } = self.whole_pages(range);
+        // SAFETY: the range lies in the mapping. No advice used here changes the content of a shared file mapping.
+        let _ = unsafe { madvise(self.address(start), (end - start) as usize, advice) };
+    }
+
+    /// Limits `range` to the mapping and moves its start down to a page boundary. The kernel rounds the end up.
+    fn whole_pages(&self, range: Range<u64>) -> Range<u64> {
+        let end = range.end.min(self.reserve_bytes as u64);
+        let start = range.start.min(end);
+        start - start % page_size() as u64..end
+    }
+
+    fn address(&self, offset: u64) -> *mut c_void {
+        self.base.as_ptr().wrapping_add(offset as usize).cast()
     }
 }
 

@@ -1,12 +1,15 @@
-//! Frees the space of large deleted files gradually.
+//! Unmaps and frees large deleted files gradually.
 
 use std::fs;
 use std::io;
 use std::ops::Deref;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
+
+use crate::mapping::Reservation;
 
 /// Files up to this size are freed at once.
 const SMALL_BYTES: u64 = 16 << 20;
@@ -14,6 +17,9 @@ const SMALL_BYTES: u64 = 16 << 20;
 /// Bytes truncated per step, and the pause between steps.
 const STEP_BYTES: u64 = 8 << 20;
 const PAUSE: Duration = Duration::from_millis(20);
+
+/// The pause between two steps of unmapping.
+const UNMAP_PAUSE: Duration = Duration::from_millis(1);
 
 /// Delay before the first step. A replaced file must not be truncated until the rename is durable.
 const INITIAL_DELAY: Duration = Duration::from_secs(1);
@@ -44,6 +50,27 @@ impl Drop for OpenFile {
         // If no thread can be started, closing the file frees the space at once.
         thread::Builder::new().name("free".to_owned()).spawn(move || free(&file, len)).ok();
     }
+}
+
+/// Unmaps `file`; in steps and on another thread if it is large and deleted. Unmapping takes about 0.1 s per GiB,
+/// and any request may hold the last reference to a replaced database file.
+pub(crate) fn unmap(reservation: Reservation, file: &Arc<OpenFile>) {
+    let len = match file.metadata() {
+        Ok(metadata) if metadata.nlink() == 0 && metadata.len() > SMALL_BYTES => metadata.len(),
+        _ => return,
+    };
+    let file = file.clone();
+    let in_steps = move || {
+        for start in (0..len).step_by(STEP_BYTES as usize) {
+            reservation.clear_page_tables(start..start + STEP_BYTES);
+            thread::sleep(UNMAP_PAUSE);
+        }
+        // A mapped file must not be truncated.
+        drop(reservation);
+        drop(file);
+    };
+    // If no thread can be started, dropping the closure unmaps the file at once.
+    thread::Builder::new().name("unmap".to_owned()).spawn(in_steps).ok();
 }
 
 /// Returns the file's length if it is large, deleted and not open elsewhere.
@@ -98,6 +125,17 @@ mod tests {
         // A duplicated descriptor does not count as a second open.
         let same = file.try_clone().unwrap();
         drop(OpenFile::new(file));
+        while same.metadata().unwrap().len() > 0 {
+            thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    #[test]
+    fn a_deleted_file_is_truncated_after_it_is_unmapped() {
+        let (_dir, file, other) = unnamed(3 * SMALL_BYTES);
+        drop(other);
+        let same = file.try_clone().unwrap();
+        unmap(Reservation::new(&file, 4 * SMALL_BYTES).unwrap(), &Arc::new(OpenFile::new(file)));
         while same.metadata().unwrap().len() > 0 {
             thread::sleep(Duration::from_millis(1));
         }

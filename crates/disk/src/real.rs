@@ -3,6 +3,7 @@
 use std::fs;
 use std::io;
 use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
 use crate::mapping::Reservation;
-use crate::open_file::OpenFile;
+use crate::open_file::{self, OpenFile};
 use crate::{Disk, File, LockKind, Mapping, OpenMode};
 
 /// The machine's file system.
@@ -158,7 +159,7 @@ impl File for RealFile {
 
     fn map(&self, reserve_bytes: u64) -> io::Result<Arc<dyn Mapping>> {
         let reservation = Reservation::new(&self.file, reserve_bytes)?;
-        Ok(Arc::new(RealMapping { reservation, _file: self.file.clone() }))
+        Ok(Arc::new(RealMapping { reservation: Some(reservation), file: self.file.clone() }))
     }
 
     fn address_space_limit(&self) -> Option<u64> {
@@ -167,18 +168,44 @@ impl File for RealFile {
 }
 
 struct RealMapping {
-    reservation: Reservation,
-    /// Declared last so that it is dropped after the mapping: a mapped file must not be truncated.
-    _file: Arc<OpenFile>,
+    /// `None` only during the drop.
+    reservation: Option<Reservation>,
+    file: Arc<OpenFile>,
+}
+
+impl RealMapping {
+    fn reservation(&self) -> &Reservation {
+        self.reservation.as_ref().expect("the mapping is not dropped")
+    }
+}
+
+impl Drop for RealMapping {
+    fn drop(&mut self) {
+        if let Some(reservation) = self.reservation.take() {
+            open_file::unmap(reservation, &self.file);
+        }
+    }
 }
 
 impl Mapping for RealMapping {
     fn bytes(&self, offset: u64, len: usize) -> &[u8] {
-        self.reservation.bytes(offset, len)
+        self.reservation().bytes(offset, len)
+    }
+
+    fn prefetch(&self, range: Range<u64>) {
+        self.reservation().start_reading(range);
+    }
+
+    fn uncached(&self, range: Range<u64>) -> Vec<Range<u64>> {
+        self.reservation().absent_pages(range)
+    }
+
+    fn evict_first(&self, range: Range<u64>) {
+        self.reservation().deactivate(range);
     }
 
     fn lock_memory(&self) -> io::Result<()> {
-        self.reservation.lock_memory()
+        self.reservation().lock_memory()
     }
 }
 
@@ -257,6 +284,25 @@ mod tests {
         file.write_at(b"two", 9_000).unwrap();
         assert_eq!(mapping.bytes(9_000, 3), b"two");
         assert_eq!(file.len().unwrap(), 10_000);
+    }
+
+    #[test]
+    fn advice_changes_no_content_and_accepts_any_range() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = RealDisk.open(&dir.path().join("db"), OpenMode::CreateNew).unwrap();
+        file.write_at(b"one", 0).unwrap();
+        file.set_len(16 << 20).unwrap();
+        let mapping = file.map(32 << 20).unwrap();
+        let hole = 8 << 20..9 << 20;
+        assert_eq!(mapping.uncached(hole.start + 1..hole.end - 1), [hole]);
+        assert_eq!(mapping.bytes(0, 3), b"one");
+        assert_eq!(mapping.uncached(0..3), []);
+        for range in [0..0, 1..2, 5..u64::MAX, 1 << 40..1 << 41] {
+            mapping.uncached(range.clone());
+            mapping.prefetch(range.clone());
+            mapping.evict_first(range);
+        }
+        assert_eq!(mapping.bytes(0, 3), b"one");
     }
 
     #[test]
