@@ -9,6 +9,8 @@ use crate::meta::NO_FREELIST;
 use crate::page::{BucketHeader, DEPTH_MAX, Kind, Page, Pages};
 use crate::reach::PageSet;
 use crate::read::{Bucket, BucketHandle, ReadTx, Root};
+use crate::read_ahead::{Caching, ReadAhead};
+use crate::scan::LeafIds;
 
 /// Limit on collected findings. A file with more is beyond repair, and the first ones show the cause.
 const FINDINGS_MAX: usize = 1000;
@@ -75,13 +77,15 @@ struct Checker<'tx> {
     tx: &'tx ReadTx,
     pages: &'tx Pages,
     reachable: PageSet,
+    /// Reads ahead in the current bucket, from its second leaf on.
+    ahead: Option<ReadAhead<'tx, LeafIds<'tx>>>,
     findings: Vec<Finding>,
 }
 
 impl<'tx> Checker<'tx> {
     fn new(tx: &'tx ReadTx) -> Checker<'tx> {
         let pages = tx.pages();
-        Checker { tx, pages, reachable: PageSet::new(pages.high_water), findings: Vec::new() }
+        Checker { tx, pages, reachable: PageSet::new(pages.high_water), ahead: None, findings: Vec::new() }
     }
 
     fn report(&mut self, page: u64, what: impl Into<String>) {
@@ -136,6 +140,8 @@ impl<'tx> Checker<'tx> {
         let mut nested = Vec::new();
         match bucket.handle().root {
             Root::Page(id) => {
+                let leaves = LeafIds::seek(&bucket, b"").ok();
+                self.ahead = leaves.map(|(_, rest)| ReadAhead::new(self.pages, rest, Caching::EvictFirst));
                 let mut leaf_depth = None;
                 self.page(id, Bounds { low: None, high: None }, 0, &mut leaf_depth, &mut nested);
             }
@@ -171,6 +177,9 @@ impl<'tx> Checker<'tx> {
         }
         match page.kind {
             Kind::Leaf => {
+                if let (Some(ahead), Some(_)) = (&mut self.ahead, &leaf_depth) {
+                    ahead.enter(&page);
+                }
                 // bbolt never checks this, but its rebalancing and our fast opening rely on it.
                 if *leaf_depth.get_or_insert(depth) != depth {
                     self.report(id, "leaf at another depth than the first");

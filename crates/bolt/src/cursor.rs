@@ -71,11 +71,6 @@ impl<'tx> Cursor<'tx> {
         self.step(Direction::Backward)
     }
 
-    /// Returns the number of pages entered since the last repositioning or change of direction.
-    pub(crate) fn entered(&self) -> u64 {
-        self.entered
-    }
-
     /// Returns the entry at the cursor's position.
     pub fn current(&self) -> Result<Option<Entry<'tx>>> {
         match self.path.last() {

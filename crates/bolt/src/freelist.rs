@@ -251,6 +251,7 @@ pub(crate) fn decode(pages: &Pages, id: u64) -> Result<(Span, FreeSpans)> {
     if span.count > pages.high_water - id {
         return Err(corrupt("freelist reaches beyond the file"));
     }
+    pages.mapping.prefetch(offset..span.end() * u64::from(pages.page_size));
     let bytes = pages.mapping.bytes(offset, span.count as usize * page_size);
     let (count, start) = match read_u16(bytes, 10) {
         0xFFFF => (read_u64(bytes, PAGE_HEADER_SIZE), PAGE_HEADER_SIZE + 8),

@@ -19,20 +19,25 @@ mod error;
 mod find_near;
 mod find_sorted;
 mod freelist;
+mod leaves;
 mod meta;
 mod node;
 mod page;
 mod reach;
 mod read;
+mod read_ahead;
 mod reservation;
+mod scan;
 mod write;
 
 pub use check::{Finding, check};
 pub use cursor::Cursor;
 pub use db::{Db, Layout, Options, Stats};
 pub use error::{Error, Result};
+pub use leaves::Leaves;
 pub use page::ValueRef;
 pub use read::{Bucket, BucketHandle, Entry, ReadTx};
+pub use scan::Scan;
 pub use write::{BucketId, CommitPhase, FILL_PERCENT_APPEND, WriteTx};
 
 /// A key is not empty and at most this long.

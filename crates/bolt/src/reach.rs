@@ -9,6 +9,8 @@ use crate::db::Layout;
 use crate::error::{Error, Result};
 use crate::freelist::{FreeSpans, Span};
 use crate::page::{BucketHeader, DEPTH_MAX, Kind, Pages};
+use crate::read_ahead::{Caching, ReadAhead};
+use crate::scan::page_of_kind;
 
 /// A set of page ids.
 pub(crate) struct PageSet {
@@ -93,9 +95,11 @@ impl Walk<'_> {
         while !level.is_empty() {
             level.sort_unstable();
             let mut below = Vec::new();
+            let mut ahead = ReadAhead::new(self.pages, level.clone().into_iter(), Caching::Keep);
             for id in level {
                 // Marking a page before following its children detects cycles.
                 let page = self.pages.page(id)?;
+                ahead.enter(&page);
                 for used in id..=id + u64::from(page.overflow) {
                     self.mark(used)?;
                 }
@@ -134,11 +138,10 @@ impl Walk<'_> {
             while self.pages.page(level[0])?.kind == Kind::Branch {
                 level.sort_unstable();
                 let mut below = Vec::new();
+                let mut ahead = ReadAhead::new(self.pages, level.clone().into_iter(), Caching::Keep);
                 for id in level {
-                    let page = self.pages.page(id)?;
-                    if page.kind != Kind::Branch {
-                        return Err(page.corrupt("leaf among branch pages"));
-                    }
+                    let page = page_of_kind(self.pages, id, Kind::Branch)?;
+                    ahead.enter(&page);
                     for used in id..=id + u64::from(page.overflow) {
                         self.mark(used)?;
                     }
@@ -151,15 +154,12 @@ impl Walk<'_> {
             }
             leaves.append(&mut level);
         }
+        leaves.retain(|leaf| leaf + 1 < self.pages.high_water && !self.used.contains(leaf + 1));
         leaves.sort_unstable();
-        for leaf in leaves {
-            if leaf + 1 >= self.pages.high_water || self.used.contains(leaf + 1) {
-                continue;
-            }
-            let page = self.pages.page(leaf)?;
-            if page.kind != Kind::Leaf {
-                return Err(page.corrupt("branch among leaf pages"));
-            }
+        let mut ahead = ReadAhead::new(self.pages, leaves.iter().copied(), Caching::Keep);
+        for &leaf in &leaves {
+            ahead.advance(u64::from(self.pages.page_size));
+            let page = page_of_kind(self.pages, leaf, Kind::Leaf)?;
             for used in leaf + 1..=leaf + u64::from(page.overflow) {
                 self.mark(used)?;
             }

@@ -126,14 +126,13 @@ impl<'a> Copy<'a> {
             return Err(Error::Corrupt { page: 0, what: "buckets nested too deeply" });
         }
         let mut levels = vec![Level::new(Kind::Leaf)];
-        let mut cursor = bucket.cursor();
-        let mut entry = cursor.first()?;
+        let mut scan = bucket.scan(b"")?;
         let mut entered = 0;
-        while let Some(found) = entry {
+        while let Some(found) = scan.next_entry()? {
             // Counted across buckets, because a corrupt file may share a page between them and repeat it
             // endlessly.
-            self.entered += cursor.entered() - entered;
-            entered = cursor.entered();
+            self.entered += scan.entered() - entered;
+            entered = scan.entered();
             if self.entered > self.tx.pages().high_water {
                 return Err(Error::Corrupt { page: 0, what: "tree references a page more than once" });
             }
@@ -156,7 +155,6 @@ impl<'a> Copy<'a> {
             self.keys += 1;
             self.add_leaf_item(&mut levels, item)?;
             self.report()?;
-            entry = cursor.next()?;
         }
         self.finish(levels)
     }

@@ -59,6 +59,9 @@ fn walk(tx: &ReadTx) -> Result<(), bolt::Error> {
     let mut left = 1000_i32;
     while let Some(handle) = handles.pop() {
         let bucket = tx.bucket_at(handle);
+        let _ =
+            bucket.leaves(b"\0").and_then(|all| all.scan(0..all.count(), |_, _| ControlFlow::Continue(())));
+        let _ = bucket.prefetch([&b"\0"[..], b"m"]);
         let mut cursor = bucket.cursor();
         let mut near = [0; 2];
         let mut keys = Vec::new();

@@ -9,3 +9,4 @@ mod faults;
 mod hostile;
 mod model;
 mod random;
+mod read_ahead;

@@ -1,6 +1,7 @@
 //! A database as nested maps, and how the file is compared with it.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ impl Model {
         path.iter().try_fold(self, |model, name| model.buckets.get_mut(name))
     }
 
-    /// Reads the whole database and checks that cursors and all kinds of lookup agree.
+    /// Reads the whole database and checks that cursors, scans and all kinds of lookup agree.
     pub fn read(tx: &ReadTx) -> Result<Model, Error> {
         Model::read_bucket(tx, tx.root())
     }
@@ -59,6 +60,11 @@ impl Model {
             assert!(model.values.contains_key(&between) || bucket.find_near(&between, &mut near)?.is_none());
         }
         check_sorted_lookups(bucket, &keys)?;
+        assert_scans(bucket, b"", &keys)?;
+        if let [middle, rest @ ..] = &keys[keys.len() / 2..] {
+            assert_scans(bucket, middle, &keys[keys.len() / 2..])?;
+            assert_scans(bucket, &[middle, &[0][..]].concat(), rest)?;
+        }
         Ok(model)
     }
 }
@@ -72,6 +78,24 @@ fn check_sorted_lookups(bucket: Bucket<'_>, keys: &[Vec<u8>]) -> Result<(), Erro
         let one_by_one = wanted.iter().map(|key| bucket.find(key)).collect::<Result<Vec<_>, _>>()?;
         assert_eq!(bucket.find_sorted(&wanted)?, one_by_one);
     }
+    Ok(())
+}
+
+/// Checks that the walks in key order and in file order find exactly `keys`.
+fn assert_scans(bucket: Bucket<'_>, from: &[u8], keys: &[Vec<u8>]) -> Result<(), Error> {
+    let mut scan = bucket.scan(from)?;
+    for key in keys {
+        assert_eq!(scan.next_entry()?.unwrap().key(), key);
+    }
+    assert!(scan.next_entry()?.is_none());
+    let (leaves, mut found) = (bucket.leaves(from)?, Vec::new());
+    leaves.scan(0..leaves.count(), |rank, entry| {
+        found.push((rank, entry));
+        ControlFlow::Continue(())
+    })?;
+    assert!(found.is_sorted_by_key(|(_, entry)| entry.key_ref().offset));
+    found.sort_by_key(|(rank, _)| *rank);
+    assert!(found.iter().map(|(_, entry)| entry.key()).eq(keys));
     Ok(())
 }
 
