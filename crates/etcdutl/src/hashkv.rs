@@ -57,7 +57,9 @@ pub fn hash_kv(file: &Path, revision: i64, wait: LockWait) -> Result<HashKv, Has
     let tx = db.begin_read();
     let compactions = storage::compactions(&tx).map_err(HashKvError::Database)?;
     let source = Arc::new(FileSource::new(tx).map_err(HashKvError::Database)?);
-    let restored = Store::restore(source, compactions, &mut |_, _| {}).map_err(HashKvError::Records)?;
+    let workers = |limit, work: &mvcc::Work<'_>| disk::on_all_cores("index", limit, &|| work(&mut || ()));
+    let restored =
+        Store::restore_on(source, compactions, &mut |_, _| {}, &workers).map_err(HashKvError::Records)?;
     let view = restored.store.cell().load();
     let compact_revision = view.compact_revision().map_or(-1, Revision::to_wire);
     if revision < 0 {

@@ -42,9 +42,11 @@ pub use range::{
 };
 pub use range_stream::{LastChunk, RangeStream, StreamChunk};
 pub use record::{MalformedRecord, Record, RecordWriter};
-pub use restore::{CompactionsOnFile, Restored};
+pub use restore::{CompactionsOnFile, Restored, Work, Workers};
 pub use revision::{RECORD_KEY_LEN, RecordKey, RecordKeyBytes, Revision, RevisionPair, SUB_MAX};
-pub use source::{FileRef, FindHint, MemorySource, RecordSource, SourceError, Visit};
+pub use source::{
+    FileRef, FindHint, MemorySource, RecordPages, RecordSource, SourceError, Visit, VisitRanked,
+};
 pub use store::{IndexCompactionState, Store};
 pub use txn::{
     Answer, Compare, CompareTarget, DeleteRange, DeleteRangeResult, Op, OpResult, PrevKv, Put, PutLease,

@@ -159,7 +159,8 @@ fn number_len(number: i64) -> usize {
     if number == 0 { 0 } else { 1 + varint_len(number as u64) }
 }
 
-fn take_varint(bytes: &mut &[u8]) -> Result<u64, MalformedRecord> {
+#[inline]
+pub(crate) fn take_varint(bytes: &mut &[u8]) -> Result<u64, MalformedRecord> {
     let mut value = 0_u64;
     for (at, byte) in bytes.iter().enumerate().take(10) {
         value |= u64::from(byte & 0x7f) << (7 * at);

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::ControlFlow;
+use std::iter::StepBy;
+use std::ops::{ControlFlow, Range};
 
 use crate::revision::{RecordKey, RevisionPair};
 
@@ -48,6 +49,42 @@ pub trait RecordSource: Send + Sync {
 
     /// Visits all pairs with key >= `from` in key order, until `visit` breaks.
     fn scan(&self, from: &[u8], visit: &mut Visit<'_>) -> Result<(), SourceError>;
+
+    /// Divides the pairs with key >= `from` into pages. By default, one page holds them all.
+    fn pages<'s>(&'s self, from: &'s [u8]) -> Result<Box<dyn RecordPages + 's>, SourceError> {
+        Ok(Box::new(OnePage { source: self, from }))
+    }
+}
+
+/// Works like [`Visit`], but first receives the rank of the pair's page.
+pub type VisitRanked<'v> = dyn FnMut(usize, &[u8], &[u8]) -> ControlFlow<()> + 'v;
+
+/// The pairs of a source, in pages that can be read in parallel. A page holds consecutive pairs. Pages are numbered
+/// in the order that is fastest to read; a page's rank is its position in key order.
+pub trait RecordPages: Sync {
+    fn count(&self) -> usize;
+
+    /// Visits the pairs of the pages with these numbers, until `visit` breaks.
+    fn scan(&self, numbers: StepBy<Range<usize>>, visit: &mut VisitRanked<'_>) -> Result<(), SourceError>;
+}
+
+struct OnePage<'s, S: ?Sized> {
+    source: &'s S,
+    from: &'s [u8],
+}
+
+impl<S: RecordSource + ?Sized> RecordPages for OnePage<'_, S> {
+    fn count(&self) -> usize {
+        1
+    }
+
+    fn scan(
+        &self,
+        mut numbers: StepBy<Range<usize>>,
+        visit: &mut VisitRanked<'_>,
+    ) -> Result<(), SourceError> {
+        numbers.try_for_each(|_| self.source.scan(self.from, &mut |key, value| visit(0, key, value)))
+    }
 }
 
 /// The database file is damaged or unreadable.

@@ -230,11 +230,9 @@ pub fn for_each_item<'tx, E: From<bolt::Error>>(
     while let Some(entry) = bucket {
         let name = entry.key();
         visit(Item::Bucket { name })?;
-        let mut pairs = tx.bucket_at(entry.bucket()?).cursor();
-        let mut pair = pairs.first()?;
-        while let Some(entry) = pair {
+        let mut pairs = tx.bucket_at(entry.bucket()?).scan(b"")?;
+        while let Some(entry) = pairs.next_entry()? {
             visit(Item::Pair { bucket: name, key: entry.key(), value: entry.value() })?;
-            pair = pairs.next()?;
         }
         bucket = buckets.next()?;
     }
@@ -245,11 +243,9 @@ pub fn for_each_item<'tx, E: From<bolt::Error>>(
 pub fn pairs(tx: &ReadTx, bucket: Bucket) -> bolt::Result<Vec<(&[u8], &[u8])>> {
     let mut pairs = Vec::new();
     let Some(bucket) = tx.bucket(bucket.name())? else { return Ok(pairs) };
-    let mut cursor = bucket.cursor();
-    let mut entry = cursor.first()?;
-    while let Some(pair) = entry {
+    let mut scan = bucket.scan(b"")?;
+    while let Some(pair) = scan.next_entry()? {
         pairs.push((pair.key(), pair.value()));
-        entry = cursor.next()?;
     }
     Ok(pairs)
 }

@@ -1,7 +1,10 @@
 //! Gives the store access to the `key` bucket through one read transaction.
 
-use bolt::{Bucket as BoltBucket, BucketHandle, ReadTx, ValueRef};
-use mvcc::{FileRef, FindHint, RecordSource, RevisionPair, SourceError, Visit};
+use std::iter::StepBy;
+use std::ops::Range;
+
+use bolt::{Bucket as BoltBucket, BucketHandle, Leaves, ReadTx, ValueRef};
+use mvcc::{FileRef, FindHint, RecordPages, RecordSource, RevisionPair, SourceError, Visit, VisitRanked};
 
 use crate::schema::Bucket;
 
@@ -65,14 +68,31 @@ impl RecordSource for FileSource {
 
     fn scan(&self, from: &[u8], visit: &mut Visit<'_>) -> Result<(), SourceError> {
         let Some(bucket) = self.bucket() else { return Ok(()) };
-        let mut cursor = bucket.cursor();
-        let mut entry = cursor.seek(from).map_err(unreadable)?;
-        while let Some(pair) = entry {
+        let mut scan = bucket.scan(from).map_err(unreadable)?;
+        while let Some(pair) = scan.next_entry().map_err(unreadable)? {
             if visit(pair.key(), pair.value()).is_break() {
-                return Ok(());
+                break;
             }
-            entry = cursor.next().map_err(unreadable)?;
         }
         Ok(())
+    }
+
+    fn pages<'s>(&'s self, from: &'s [u8]) -> Result<Box<dyn RecordPages + 's>, SourceError> {
+        let leaves = self.bucket().map(|bucket| bucket.leaves(from)).transpose().map_err(unreadable)?;
+        Ok(Box::new(FilePages(leaves)))
+    }
+}
+
+/// The leaves of the `key` bucket, if it exists.
+struct FilePages<'tx>(Option<Leaves<'tx>>);
+
+impl RecordPages for FilePages<'_> {
+    fn count(&self) -> usize {
+        self.0.as_ref().map_or(0, Leaves::count)
+    }
+
+    fn scan(&self, numbers: StepBy<Range<usize>>, visit: &mut VisitRanked<'_>) -> Result<(), SourceError> {
+        let Some(leaves) = &self.0 else { return Ok(()) };
+        leaves.scan(numbers, |rank, pair| visit(rank, pair.key(), pair.value())).map_err(unreadable)
     }
 }

@@ -89,12 +89,10 @@ fn latest_revision(tx: &ReadTx) -> Result<Revision, RestoreError> {
     let Some(keys) = tx.bucket(Bucket::Key.name())? else { return Err(RestoreError::NoKeys) };
     let compactions = storage::compactions(tx)?;
     let mut latest = compactions.scheduled.max(compactions.finished).unwrap_or_default();
-    let mut cursor = keys.cursor();
-    let mut entry = cursor.first()?;
-    while let Some(pair) = entry {
+    let mut scan = keys.scan(b"")?;
+    while let Some(pair) = scan.next_entry()? {
         let (key, _) = status::record(pair.key(), pair.value()).map_err(RestoreError::Record)?;
         latest = latest.max(key.revision.main);
-        entry = cursor.next()?;
     }
     Ok(latest)
 }

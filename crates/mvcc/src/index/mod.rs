@@ -5,15 +5,17 @@
 //! A branch stores each child's number of live keys and newest revision, so counting a range need not visit
 //! its keys.
 
+mod build;
 mod entry;
 mod node;
 mod packed_keys;
 #[cfg(test)]
-mod tests;
+pub mod tests;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+pub use build::SortedLeaves;
 pub use entry::{KeyEntry, Lease, Modification};
 use node::{Bounds, Branch, Child, Leaf, Node, Summary};
 use packed_keys::PackedKeys;

@@ -13,7 +13,7 @@ pub const LEAF_LEN_MAX: usize = 64;
 /// Maximum children per branch. Copying a branch increments one reference count per child.
 pub const BRANCH_LEN_MAX: usize = 32;
 /// Leaves of long keys split earlier, so that a copy stays small.
-const LEAF_KEY_BYTES_MAX: usize = 16 * 1024;
+pub const LEAF_KEY_BYTES_MAX: usize = 16 * 1024;
 
 #[derive(Clone)]
 pub enum Node {
@@ -266,7 +266,7 @@ impl Leaf {
         if len <= LEAF_LEN_MAX && !too_long {
             return None;
         }
-        // Split at the end after an append, so that ascending inserts (a restore, numbered names) produce
+        // Split at the end after an append, so that ascending inserts (numbered names) produce
         // full leaves.
         let at = if inserted + 1 == len { len - 1 } else { len / 2 };
         let right = Leaf { keys: self.keys.split_off(at), entries: self.entries.split_off(at) };

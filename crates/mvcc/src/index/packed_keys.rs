@@ -65,6 +65,11 @@ impl PackedKeys {
         self.ends.push(self.bytes.len() as u32);
     }
 
+    pub fn clear(&mut self) {
+        self.bytes.clear();
+        self.ends.clear();
+    }
+
     pub fn remove(&mut self, at: usize) {
         let (start, end) = (self.start(at), self.ends[at] as usize);
         self.bytes.drain(start..end);

@@ -39,7 +39,7 @@ fn garbage_of(versions: &[Modification], compact: Revision) -> usize {
 }
 
 /// Checks the tree's height, key order, separators and summaries.
-fn check(index: &KeyIndex) {
+pub fn check(index: &KeyIndex) {
     fn walk(node: &Node, low: &[u8], high: Option<&[u8]>) -> (usize, Summary) {
         match node {
             Node::Leaf(leaf) => {

@@ -1,4 +1,16 @@
 //! Rebuilds the store from the records in the database file.
+//!
+//! The file is ordered by revision and the index by key, so a restore is a sort. It is a parallel sample sort:
+//!
+//! 1. A sample of the records divides the keys into ranges, called shards.
+//! 2. Threads read the file's pages in any order, and add each record's key and metadata to its shard.
+//! 3. Threads sort one shard at a time into leaves, which are then joined into the index.
+
+mod distribute;
+mod shard;
+#[cfg(test)]
+mod tests;
+mod workers;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -6,13 +18,15 @@ use std::sync::Arc;
 use lease::LeaseId;
 
 use crate::compaction::CompactionPlan;
-use crate::index::{KeyIndex, Lease, Modification};
+use crate::index::KeyIndex;
 use crate::key_range::KeyRange;
-use crate::record::{Record, RecordWriter};
-use crate::revision::{RecordKey, Revision, RevisionPair};
-use crate::source::{FindHint, RecordSource, SourceError};
+use crate::record::RecordWriter;
+use crate::revision::{Revision, RevisionPair};
+use crate::source::{RecordPages, RecordSource, SourceError};
 use crate::store::Store;
 use crate::view::{View, ViewCell};
+use distribute::{Sizes, distribute};
+pub use workers::{Work, Workers};
 
 /// The compact revisions stored in the `meta` bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,11 +42,6 @@ pub struct Restored {
     pub resumed: Option<CompactionPlan>,
 }
 
-/// Records are sorted by key in runs of this size before they are indexed. Consecutive inserts then touch the
-/// same nodes, which is several times faster than revision order. A run costs 64 bytes plus the key per
-/// record.
-const RUN_LEN: usize = 1 << 17;
-
 impl Store {
     /// Builds the store from all records. Calls `attach` for each live key that has a lease, in key order.
     pub fn restore(
@@ -40,19 +49,18 @@ impl Store {
         compactions: CompactionsOnFile,
         attach: &mut dyn FnMut(&[u8], LeaseId),
     ) -> Result<Restored, SourceError> {
-        Store::restore_with_pauses(source, compactions, attach, &mut || ())
+        Store::restore_on(source, compactions, attach, &|_, work| work(&mut || ()))
     }
 
-    /// Works like [`Store::restore`], but calls `pause` after each small step, so that a background restore
-    /// can yield the CPU.
-    pub fn restore_with_pauses(
+    /// Works like [`Store::restore`], but on the threads of `workers`.
+    pub fn restore_on(
         source: Arc<dyn RecordSource>,
         compactions: CompactionsOnFile,
         attach: &mut dyn FnMut(&[u8], LeaseId),
-        pause: &mut dyn FnMut(),
+        workers: &Workers<'_>,
     ) -> Result<Restored, SourceError> {
-        let (index, newest) = read_index(&*source, pause)?;
-        attach_leases(&index, &*source, attach)?;
+        let first = RevisionPair::new(Revision::FIRST, 0).to_bytes();
+        let (index, newest) = read_index(source.pages(&first)?, Sizes::DEFAULT, attach, workers)?;
         // Compaction may have deleted the newest records, but the revision must not fall below the compact
         // revision.
         let revision = newest
@@ -90,128 +98,25 @@ impl Store {
     }
 }
 
-struct Item {
-    /// Offset of the key in `Run::keys`.
-    key_start: usize,
-    key_len: usize,
-    modification: Modification,
-}
-
-/// Records not yet in the index, in revision order until they are sorted.
-#[derive(Default)]
-struct Run {
-    keys: Vec<u8>,
-    items: Vec<Item>,
-}
-
+/// Returns the index and the newest revision.
 fn read_index(
-    source: &dyn RecordSource,
-    pause: &mut dyn FnMut(),
-) -> Result<(KeyIndex, Revision), SourceError> {
-    let mut index = KeyIndex::default();
-    let mut run = Run::default();
-    let mut newest: Option<RevisionPair> = None;
-    let mut failure = None;
-    let first = RevisionPair::new(Revision::FIRST, 0).to_bytes();
-    source.scan(&first, &mut |key, value| match read_item(key, value, newest) {
-        Ok((at, record, modification)) => {
-            newest = Some(at);
-            run.push(record.key, modification);
-            if run.items.len() == RUN_LEN {
-                run.merge_into(&mut index, pause);
-            }
-            pause();
-            ControlFlow::Continue(())
-        }
-        Err(error) => {
-            failure = Some(error);
-            ControlFlow::Break(())
-        }
-    })?;
-    match failure {
-        Some(error) => Err(error),
-        None => {
-            run.merge_into(&mut index, pause);
-            Ok((index, newest.map_or(Revision::FIRST, |newest| newest.main)))
-        }
-    }
-}
-
-fn read_item<'v>(
-    key: &[u8],
-    value: &'v [u8],
-    newest: Option<RevisionPair>,
-) -> Result<(RevisionPair, Record<'v>, Modification), SourceError> {
-    let RecordKey { revision, tombstone } = SourceError::parse_key(key)?;
-    if newest.is_some_and(|newest| revision <= newest) {
-        return Err(SourceError::MalformedKey(key.to_vec()));
-    }
-    let malformed = SourceError::MalformedRecord(revision);
-    let Ok(record) = Record::parse(value) else { return Err(malformed) };
-    let modification = if tombstone {
-        Modification::tombstone(revision)
-    } else {
-        let Some(created) = Revision::from_wire(record.create_revision) else { return Err(malformed) };
-        let lease = if record.lease != 0 { Lease::Some } else { Lease::None };
-        Modification::put(revision, created, record.version as u64, lease)
-    };
-    Ok((revision, record, modification))
-}
-
-impl Run {
-    fn push(&mut self, key: &[u8], modification: Modification) {
-        let key_start = self.keys.len();
-        self.keys.extend_from_slice(key);
-        self.items.push(Item { key_start, key_len: key.len(), modification });
-    }
-
-    fn merge_into(&mut self, index: &mut KeyIndex, pause: &mut dyn FnMut()) {
-        let Run { keys, items } = self;
-        let key_of = |item: &Item| &keys[item.key_start..item.key_start + item.key_len];
-        // The sort must be stable, so that each key's modifications stay in revision order.
-        items.sort_by(|one, next| key_of(one).cmp(key_of(next)));
-        for item in items.iter() {
-            index.push(key_of(item), item.modification);
-            pause();
-        }
-        items.clear();
-        keys.clear();
-    }
-}
-
-fn attach_leases(
-    index: &KeyIndex,
-    source: &dyn RecordSource,
+    pages: Box<dyn RecordPages + '_>,
+    sizes: Sizes,
     attach: &mut dyn FnMut(&[u8], LeaseId),
-) -> Result<(), SourceError> {
-    let mut hint = FindHint::default();
-    let mut outcome = Ok(());
+    workers: &Workers<'_>,
+) -> Result<(KeyIndex, Revision), SourceError> {
+    let (shards, newest) = distribute(&*pages, sizes, workers)?;
+    drop(pages);
+    let (sorted, _) =
+        workers::run_all(workers, shards, |(bound, shard), (), pause| shard.into_leaves(&bound, pause));
+    let (leaves, leases): (Vec<_>, Vec<_>) = sorted.into_iter().unzip();
+    let index = KeyIndex::from_sorted(leaves);
+    let mut leases = leases.into_iter().flatten().peekable();
     index.walk(&KeyRange::all(), &mut |key, entry| {
-        let latest = entry.latest();
-        if !latest.has_lease() {
-            return ControlFlow::Continue(());
+        if let Some(lease) = leases.next_if(|_| entry.latest().has_lease()) {
+            attach(key, lease);
         }
-        match read_lease(source, latest.revision(), &mut hint) {
-            Ok(lease) => {
-                lease.into_iter().for_each(|lease| attach(key, lease));
-                ControlFlow::Continue(())
-            }
-            Err(error) => {
-                outcome = Err(error);
-                ControlFlow::Break(())
-            }
-        }
+        if leases.peek().is_some() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
-    outcome
-}
-
-fn read_lease(
-    source: &dyn RecordSource,
-    at: RevisionPair,
-    hint: &mut FindHint,
-) -> Result<Option<LeaseId>, SourceError> {
-    let found = source.find(&RecordKey::put(at).to_bytes(), hint)?;
-    let bytes = found.map(|found| source.bytes(found)).ok_or(SourceError::MissingRecord(at))?;
-    let record = Record::parse(bytes).map_err(|_| SourceError::MalformedRecord(at))?;
-    Ok(record.lease_id())
+    Ok((index, newest))
 }

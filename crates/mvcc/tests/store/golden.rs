@@ -365,12 +365,13 @@ fn a_background_restore_can_pause_at_every_record() {
         stored(at.unsigned_abs(), 0, &kv)
     });
     let source = Arc::new(MemorySource::new(records.collect::<Vec<_>>()));
-    let mut pauses = 0;
-    let restored =
-        Store::restore_with_pauses(source, CompactionsOnFile::default(), &mut |_, _| {}, &mut || pauses += 1);
+    let pauses = std::cell::Cell::new(0);
+    let restored = Store::restore_on(source, CompactionsOnFile::default(), &mut |_, _| {}, &|_, work| {
+        work(&mut || pauses.set(pauses.get() + 1))
+    });
     assert_eq!(restored.unwrap().store.revision(), revision(1001));
-    // Two pauses per record: one after reading it, one after indexing it.
-    assert_eq!(pauses, 2000);
+    // At least two pauses per record: one after reading it, one after indexing it.
+    assert!(pauses.get() >= 2000, "{pauses:?}");
 }
 
 #[test]

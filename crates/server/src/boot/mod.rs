@@ -253,7 +253,8 @@ impl Dir<'_> {
     ) -> Result<Booted> {
         let tx = db.begin_read();
         let parts = restore::parts(&tx, &self.db_path, self.config).map_err(BootError::Data)?;
-        let restored = parts.with_keys(tx, &self.db_path, &mut || ()).map_err(BootError::Data)?;
+        let workers = |limit, work: &mvcc::Work<'_>| disk::on_all_cores("index", limit, &|| work(&mut || ()));
+        let restored = parts.with_keys(tx, &self.db_path, &workers).map_err(BootError::Data)?;
         let Restored { state, lessor, storage_version, applied, unfinished_compaction } = restored;
         self.refuse_too_many_learners(state.cluster.members())?;
         tracing::info!(current_rev = state.store.revision().get(), "kvstore restored");

@@ -123,15 +123,19 @@ impl BackendStage {
             Step::Hashing(hasher) => hasher.join().expect("hashing does not panic").into_job(),
             Step::Deleting(job) => job,
         };
-        let slice = job.next_slice(self.shared.config.compaction_batch_limit).to_vec();
+        let slice = job.next_slice(self.shared.config.compaction_batch_limit);
+        let slice: Vec<_> = slice.iter().map(|key| key.to_bytes()).collect();
         if slice.is_empty() {
             let took = self.shared.clock.elapsed() - compaction.started;
             return self.finish_compaction(job.revision(), compaction.deleted, took);
         }
+        if let Some(records) = self.db.begin_read().bucket(Bucket::Key.name())? {
+            records.prefetch(slice.iter().map(|key| &key[..]))?;
+        }
         let mut tx = self.db.begin_write()?;
         let buckets = Buckets::open(&mut tx)?;
         for key in &slice {
-            tx.delete(buckets.id(Bucket::Key), &key.to_bytes())?;
+            tx.delete(buckets.id(Bucket::Key), key)?;
         }
         commit::measured(tx, &self.shared.metrics.disk)?;
         self.rebase_views()?;

@@ -81,9 +81,12 @@ impl BackendStage {
     fn read_installed(&self, done: Sender<Installed>) {
         let (tx, path, shared) = (self.db.begin_read(), self.path.clone(), self.shared.clone());
         let read = move || {
-            let mut throttle = Throttle::begin();
+            let this_thread = |_, work: &mvcc::Work<'_>| {
+                let mut throttle = Throttle::begin();
+                work(&mut || throttle.sleep_when_due());
+            };
             let restored = restore::parts(&tx, &path, &shared.config)
-                .and_then(|parts| parts.with_keys(tx, &path, &mut || throttle.sleep_when_due()));
+                .and_then(|parts| parts.with_keys(tx, &path, &this_thread));
             done.send(restored).ok();
         };
         if self.shared.clock.is_simulated() {

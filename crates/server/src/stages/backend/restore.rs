@@ -8,7 +8,7 @@ use apply::{Alarms, State};
 use bolt::ReadTx;
 use lease::{CheckpointPolicy, Lessor};
 use membership::{Cluster, Version};
-use mvcc::{CompactionsOnFile, Store};
+use mvcc::{CompactionsOnFile, Store, Workers};
 use raft::ConfState;
 use storage::{Applied, Bucket, FileSource};
 
@@ -31,9 +31,8 @@ pub struct Parts {
 }
 
 impl Parts {
-    /// Completes the state by reading all keys, which may take long. Calls `pause` after each small step. An
-    /// error names the file.
-    pub fn with_keys(self, tx: ReadTx, path: &Path, pause: &mut dyn FnMut()) -> Result<Restored, String> {
+    /// Completes the state by reading all keys on `workers`, which may take long. An error names the file.
+    pub fn with_keys(self, tx: ReadTx, path: &Path, workers: &Workers<'_>) -> Result<Restored, String> {
         let Parts { storage_version, cluster, applied, alarms, auth, mut lessor, compactions } = self;
         let source = Arc::new(FileSource::new(tx).map_err(|error| with_path(path, &error))?);
         let mut lost = 0_u64;
@@ -42,9 +41,8 @@ impl Parts {
                 lost += 1;
             }
         };
-        let mvcc::Restored { store, resumed } =
-            Store::restore_with_pauses(source, compactions, &mut attach, pause)
-                .map_err(|error| with_path(path, &error))?;
+        let mvcc::Restored { store, resumed } = Store::restore_on(source, compactions, &mut attach, workers)
+            .map_err(|error| with_path(path, &error))?;
         if lost > 0 {
             tracing::warn!(keys = lost, "keys are attached to leases that do not exist");
         }
