@@ -2,6 +2,7 @@
 
 use std::ops::{ControlFlow, Range};
 
+use super::digits::Trie;
 use super::shard::{Metadata, Shard};
 use super::workers::{Workers, run_all};
 use crate::record::Record;
@@ -29,16 +30,13 @@ pub fn distribute(
     workers: &Workers<'_>,
 ) -> Result<(Vec<(Bound, Shard)>, Revision), SourceError> {
     let bounds = choose_bounds(pages, sizes)?;
+    let trie = Trie::new(&bounds);
     let task = |start| start..pages.count().min(start + sizes.pages_per_task);
     let tasks = (0..pages.count()).step_by(sizes.pages_per_task).map(task).collect();
     let (runs, by_thread) = run_all(workers, tasks, |numbers, shards: &mut Vec<Shard>, pause| {
         shards.resize_with(bounds.len(), Shard::default);
-        let mut at = 0;
         read(pages, numbers, |key, metadata| {
-            // Consecutive records often belong to the same shard.
-            if key < &bounds[at][..] || bounds.get(at + 1).is_some_and(|next| key >= &next[..]) {
-                at = bounds.partition_point(|bound| &bound[..] <= key) - 1;
-            }
+            let at = trie.count_up_to(key) - 1;
             shards[at].push(&bounds[at], key, metadata);
             pause();
         })

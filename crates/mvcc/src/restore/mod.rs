@@ -6,6 +6,7 @@
 //! 2. Threads read the file's pages in any order, and add each record's key and metadata to its shard.
 //! 3. Threads sort one shard at a time into leaves, which are then joined into the index.
 
+mod digits;
 mod distribute;
 mod shard;
 #[cfg(test)]

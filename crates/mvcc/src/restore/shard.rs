@@ -5,6 +5,7 @@
 
 use lease::LeaseId;
 
+use super::digits::{DIGIT_BYTES, digit};
 use crate::index::{KeyEntry, Lease, Modification, SortedLeaves};
 use crate::record::Record;
 use crate::revision::{RecordKey, Revision, RevisionPair};
@@ -15,15 +16,13 @@ const BLOCK_BYTES: usize = 4096;
 const VARINT_BYTES_MAX: usize = 10;
 const METADATA_NUMBERS: usize = 5;
 
-/// Key bytes compared in one round of the sort.
-const DIGIT_BYTES: usize = 7;
-
 /// A record without its key and value, as numbers that are usually small.
 #[derive(Clone, Copy)]
 pub struct Metadata([u64; METADATA_NUMBERS]);
 
 impl Metadata {
     /// Returns `None` if the record is a put with a negative create revision.
+    #[inline]
     pub fn of(at: RecordKey, record: &Record<'_>) -> Option<Metadata> {
         let (main, sub) = (at.revision.main.get(), u64::from(at.revision.sub));
         if at.tombstone {
@@ -60,6 +59,7 @@ pub struct Shard {
 
 impl Shard {
     /// Adds a record. `key` must not be less than `bound`, which must be the same in all calls.
+    #[inline]
     pub fn push(&mut self, bound: &[u8], key: &[u8], metadata: Metadata) {
         let shared = shared_len(bound, key);
         let suffix = &key[shared..];
@@ -129,26 +129,17 @@ impl Item<'_> {
         &self.bytes[..self.suffix_len as usize]
     }
 
+    /// Returns the main revision, which is the first number of the metadata.
+    fn main(&self) -> u64 {
+        take_number(&mut &self.bytes[self.suffix_len as usize..])
+    }
+
     fn metadata(&self) -> Metadata {
         Metadata::take(&mut &self.bytes[self.suffix_len as usize..])
     }
-
-    /// Returns the suffix's next [`DIGIT_BYTES`] after `depth`, padded with zeros and followed by their count.
-    /// Digits are ordered like the bytes that they hold.
-    fn digit(&self, depth: usize) -> u64 {
-        let rest = &self.suffix()[depth..];
-        match rest.first_chunk() {
-            Some(word) => u64::from_be_bytes(*word) & !0xff | DIGIT_BYTES as u64,
-            None => (rest.iter().enumerate())
-                .fold(rest.len() as u64, |digit, (at, byte)| digit | u64::from(*byte) << (56 - 8 * at)),
-        }
-    }
 }
 
-/// Visits the items of each key, in key order.
-///
-/// Sorts by one digit at a time, and by the next only among ties. Each comparison is then between two integers,
-/// and a shared prefix is read once per key instead of once per comparison.
+/// Visits the items of each key, in key order. Sorts by one digit at a time, and by the next only among ties.
 fn for_each_key<'s>(items: &mut [Item<'s>], mut visit: impl FnMut(&mut [Item<'s>])) {
     // Each level holds groups of ties, and the number of suffix bytes compared so far.
     let mut levels = vec![(sorted_groups(items), 0)];
@@ -158,7 +149,7 @@ fn for_each_key<'s>(items: &mut [Item<'s>], mut visit: impl FnMut(&mut [Item<'s>
             None => drop(levels.pop()),
             Some(ties) if ties.len() == 1 || (ties[0].suffix_len as usize) < depth => visit(ties),
             Some(ties) => {
-                ties.iter_mut().for_each(|item| item.order = item.digit(depth));
+                ties.iter_mut().for_each(|item| item.order = digit(&item.suffix()[depth..]));
                 levels.push((sorted_groups(ties), depth + DIGIT_BYTES));
             }
         }
@@ -174,7 +165,7 @@ fn sorted_groups<'i, 's>(items: &'i mut [Item<'s>]) -> impl Iterator<Item = &'i 
 fn entry_of(history: &mut [Item<'_>], pause: &mut dyn FnMut()) -> (KeyEntry, Option<LeaseId>) {
     if history.len() > 1 {
         let revision = |item: &Item<'_>| item.metadata().unpack().0.revision();
-        history.iter_mut().for_each(|item| item.order = revision(item).main.get());
+        history.iter_mut().for_each(|item| item.order = item.main());
         sorted_groups(history).for_each(|one_txn| one_txn.sort_unstable_by_key(revision));
     }
     let (oldest, mut lease) = history[0].metadata().unpack();

@@ -77,6 +77,7 @@ fn keys() -> impl Strategy<Value = Vec<u8>> {
         200 => Just(b"/registry/pods/default/".to_vec()),
         100 => (0..24_usize).prop_map(|len| b"/registry/pods/default/"[..len].to_vec()),
         100 => (0..18_usize).prop_map(|len| vec![0; len]),
+        20 => Just(vec![b'/'; 300]),
         1 => (4000..18_000_usize).prop_map(|len| vec![b'/'; len]),
     ];
     let suffix = prop::collection::vec(prop::sample::select(&[0, 7, b'a', 0xff][..]), 0..10);
