@@ -2,6 +2,7 @@
 //! certificates as etcd.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustls::DistinguishedName;
 use rustls::crypto::WebPkiSupportedAlgorithms;
@@ -27,6 +28,8 @@ struct Root {
     /// The subject in DER, so that a root can be found without parsing the hundreds that a system has.
     subject: Vec<u8>,
     der: CertificateDer<'static>,
+    /// Whether a certificate in a handshake has named this root as its issuer.
+    is_needed: AtomicBool,
 }
 
 /// The certificates from a handshake, and the requirements to verify them against.
@@ -56,6 +59,15 @@ impl Roots {
     #[cfg(any(test, feature = "fuzzing"))]
     pub(super) fn of(ders: impl IntoIterator<Item = CertificateDer<'static>>) -> Roots {
         Roots(ders.into_iter().filter_map(|der| Root::new(der).ok()).collect())
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
+        self.0.iter().map(|root| &root.der)
+    }
+
+    /// Returns the roots that a handshake has needed so far.
+    pub(super) fn needed(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
+        self.0.iter().filter(|root| root.is_needed.load(Ordering::Relaxed)).map(|root| &root.der)
     }
 
     pub(super) fn subjects(&self) -> Vec<DistinguishedName> {
@@ -90,8 +102,10 @@ impl Roots {
             let mut all = std::iter::once(&leaf).chain(&intermediates);
             all.any(|certificate| certificate.x509.issuer().as_raw() == root.subject)
         };
+        let issuers =
+            self.0.iter().filter(has_issued).inspect(|root| root.is_needed.store(true, Ordering::Relaxed));
         let roots: Vec<Certificate<'_>> =
-            self.0.iter().filter(has_issued).filter_map(|root| Certificate::parse(&root.der).ok()).collect();
+            issuers.filter_map(|root| Certificate::parse(&root.der).ok()).collect();
         let mut search = ChainSearch {
             roots: &roots,
             intermediates: &intermediates,
@@ -111,7 +125,7 @@ impl Roots {
 impl Root {
     fn new(der: CertificateDer<'static>) -> Result<Root, VerifyError> {
         let subject = Certificate::parse(&der)?.x509.subject().as_raw().to_vec();
-        Ok(Root { subject, der })
+        Ok(Root { subject, der, is_needed: AtomicBool::new(false) })
     }
 }
 

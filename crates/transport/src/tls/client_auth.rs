@@ -22,7 +22,7 @@ use super::{TlsError, TlsOptions, pem, signature};
 
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
-    roots: Roots,
+    roots: Arc<Roots>,
     /// CA names that are sent to the client, so that it can choose among its certificates.
     authorities: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -42,11 +42,11 @@ impl ClientVerifier {
         let allowed = Allowed::new(&options.allowed_cns, &options.allowed_hostnames)?;
         let (roots, authorities) = match &options.trusted_ca_file {
             Some(path) => {
-                let roots = Roots::read(path)?;
+                let roots = options.in_use.add_authorities(path, Roots::read(path)?);
                 let authorities = roots.subjects();
                 (roots, authorities)
             }
-            None if options.client_cert_auth => (Roots::of_the_system(), Vec::new()),
+            None if options.client_cert_auth => (Arc::new(Roots::of_the_system()), Vec::new()),
             None => return Ok(None),
         };
         let revoked = options.crl_file.clone().map(RevocationList::open).transpose()?;

@@ -14,6 +14,7 @@ use super::allowed::Allowed;
 use super::certificate::Purpose;
 use super::chain::{Presented, Roots};
 use super::files::ReloadedCertificate;
+use super::in_use::CertificatesInUse;
 use super::verify_error::VerifyError;
 use super::{TlsError, TlsOptions, TlsVersion, cipher, provider, signature};
 
@@ -36,6 +37,8 @@ pub struct DialOptions {
     pub cipher_suites: Vec<String>,
     pub min_version: Option<TlsVersion>,
     pub max_version: Option<TlsVersion>,
+    /// Receives the certificates once they are loaded.
+    pub in_use: CertificatesInUse,
 }
 
 impl DialOptions {
@@ -50,8 +53,8 @@ impl DialOptions {
         let versions = TlsOptions::versions(self.min_version, self.max_version)?;
         let roots = match (&self.trusted_ca_file, self.skip_verify) {
             (_, true) => None,
-            (Some(path), false) => Some(Roots::read(path)?),
-            (None, false) => Some(Roots::of_the_system()),
+            (Some(path), false) => Some(self.in_use.add_authorities(path, Roots::read(path)?)),
+            (None, false) => Some(Arc::new(Roots::of_the_system())),
         };
         let allowed = Allowed::new(&self.allowed_cns, &self.allowed_hostnames)?;
         let verifier =
@@ -64,7 +67,7 @@ impl DialOptions {
         let mut config = match (&self.cert_file, &self.key_file) {
             (Some(cert), Some(key)) => {
                 let certificate = ReloadedCertificate::open(cert.clone(), key.clone(), provider)?;
-                builder.with_client_cert_resolver(Arc::new(certificate))
+                builder.with_client_cert_resolver(self.in_use.add_certificate(certificate))
             }
             _ => builder.with_no_client_auth(),
         };
@@ -77,7 +80,7 @@ impl DialOptions {
 #[derive(Debug)]
 struct ServerVerifier {
     /// `None` skips chain and host verification. The handshake signature is still verified.
-    roots: Option<Roots>,
+    roots: Option<Arc<Roots>>,
     allowed: Allowed,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -126,13 +129,7 @@ impl ServerCertVerifier for ServerVerifier {
 
 impl ResolvesClientCert for ReloadedCertificate {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        match self.current() {
-            Ok(key) => Some(key),
-            Err(error) => {
-                tracing::warn!(%error, "failed to load TLS key/cert to show to a member");
-                None
-            }
-        }
+        Some(self.current())
     }
 
     fn has_certs(&self) -> bool {

@@ -72,6 +72,8 @@ pub(super) struct ReloadedCertificate {
 struct Loaded {
     stamps: (Stamp, Stamp),
     key: Arc<CertifiedKey>,
+    /// Why the files could not be loaded at the last attempt.
+    error: Option<String>,
 }
 
 impl ReloadedCertificate {
@@ -84,18 +86,42 @@ impl ReloadedCertificate {
     ) -> Result<ReloadedCertificate, TlsError> {
         let stamps = stamps(&cert_file, &key_file)?;
         let key = Arc::new(load(&cert_file, &key_file, &provider)?);
-        Ok(ReloadedCertificate { cert_file, key_file, provider, loaded: Mutex::new(Loaded { stamps, key }) })
+        Ok(ReloadedCertificate {
+            cert_file,
+            key_file,
+            provider,
+            loaded: Mutex::new(Loaded { stamps, key, error: None }),
+        })
     }
 
-    pub(super) fn current(&self) -> Result<Arc<CertifiedKey>, TlsError> {
-        let now = stamps(&self.cert_file, &self.key_file)?;
+    /// Returns the newest certificate that could be loaded. A renewal that is half done, or that has failed,
+    /// therefore locks no client out.
+    pub(super) fn current(&self) -> Arc<CertifiedKey> {
         let mut loaded = self.loaded.lock();
+        let error = self.reload(&mut loaded).err().map(|error| error.to_string());
+        if error.is_some() && error != loaded.error {
+            tracing::warn!(error, "failed to load TLS key/cert");
+        }
+        loaded.error = error;
+        Arc::clone(&loaded.key)
+    }
+
+    pub(super) fn file(&self) -> &Path {
+        &self.cert_file
+    }
+
+    pub(super) fn reload_error(&self) -> Option<String> {
+        self.loaded.lock().error.clone()
+    }
+
+    fn reload(&self, loaded: &mut Loaded) -> Result<(), TlsError> {
+        let now = stamps(&self.cert_file, &self.key_file)?;
         if loaded.stamps != now {
             // The stamps were taken before loading, so a concurrent write triggers another reload.
             loaded.key = Arc::new(load(&self.cert_file, &self.key_file, &self.provider)?);
             loaded.stamps = now;
         }
-        Ok(Arc::clone(&loaded.key))
+        Ok(())
     }
 }
 
@@ -131,14 +157,6 @@ pub(super) fn certified(
 
 impl ResolvesServerCert for ReloadedCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        match self.current() {
-            Ok(key) => Some(key),
-            Err(error) => {
-                // Compat: Go also fails the handshake. The previous certificate may have been withdrawn, so
-                // it is no fallback.
-                tracing::warn!(%error, "failed to load TLS key/cert");
-                None
-            }
-        }
+        Some(self.current())
     }
 }

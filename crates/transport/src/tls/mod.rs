@@ -16,6 +16,7 @@ mod error_text;
 mod files;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod in_use;
 pub mod names;
 mod pem;
 mod policies;
@@ -38,6 +39,7 @@ use rustls::server::NoServerSessionStorage;
 
 pub use cipher::check_cipher_suites;
 pub use error_text::error_text;
+pub use in_use::{CertificateTrouble, CertificatesInUse, Validity};
 
 /// Time limit for an incoming handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,6 +70,8 @@ pub struct TlsOptions {
     pub min_version: Option<TlsVersion>,
     /// `--tls-max-version`. Defaults to TLS 1.3.
     pub max_version: Option<TlsVersion>,
+    /// Receives the certificates once they are loaded.
+    pub in_use: CertificatesInUse,
 }
 
 /// Location and lifetime of a generated self-signed certificate.
@@ -130,7 +134,7 @@ impl TlsOptions {
             Some(verifier) => builder.with_client_cert_verifier(Arc::new(verifier)),
             None => builder.with_no_client_auth(),
         };
-        let mut config = builder.with_cert_resolver(Arc::new(certificate));
+        let mut config = builder.with_cert_resolver(self.in_use.add_certificate(certificate));
         if verifies_clients {
             // A resumed session presents no certificate, so it would admit a client that has since been
             // revoked.

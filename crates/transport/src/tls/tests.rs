@@ -14,7 +14,7 @@ use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
-use super::{TlsOptions, TlsVersion, error_text};
+use super::{CertificateTrouble, TlsOptions, TlsVersion, Validity, error_text};
 
 pub(super) struct TestCertificate {
     pub(super) params: CertificateParams,
@@ -301,10 +301,61 @@ async fn a_certificate_rewritten_in_place_is_served_next() {
     write(dir.path(), "cert.pem", &second.pem);
     write(dir.path(), "key.pem", second.key.serialize_pem());
     assert_eq!(handshake(&acceptor, None).await.unwrap(), second.der);
-    // Handshakes fail while the key does not match the certificate.
+    // The previous pair stays in use while the key does not match the certificate.
     write(dir.path(), "key.pem", first.key.serialize_pem());
-    handshake(&acceptor, None).await.unwrap_err();
+    assert_eq!(handshake(&acceptor, None).await.unwrap(), second.der);
+    assert!(matches!(options.in_use.check()[..], [CertificateTrouble::Unreadable { .. }]));
     assert!(options.server_config(&[]).unwrap_err().to_string().contains("private key does not match"));
+    write(dir.path(), "cert.pem", &first.pem);
+    assert_eq!(options.in_use.check(), []);
+    assert_eq!(handshake(&acceptor, None).await.unwrap(), first.der);
+}
+
+/// 2100-01-01T00:00:00Z.
+const END_SECS: i64 = 4_102_444_800;
+
+fn authority_until_2100(name: &str) -> TestCertificate {
+    let mut params = authority(name).params;
+    params.not_after = date_time_ymd(2100, 1, 1);
+    self_signed(&PKCS_ECDSA_P256_SHA256, params)
+}
+
+/// Returns, for each trouble, whether it concerns an authority, and its state.
+fn troubles(options: &TlsOptions, now_secs: i64) -> Vec<(bool, Validity)> {
+    let state = |trouble| match trouble {
+        CertificateTrouble::Validity { is_authority, state, .. } => (is_authority, state),
+        other => panic!("{other:?}"),
+    };
+    options.in_use.check_at(now_secs).into_iter().map(state).collect()
+}
+
+#[test]
+fn certificates_and_authorities_are_reported_from_seven_days_before_their_end() {
+    let dir = tempfile::tempdir().unwrap();
+    let ending = authority_until_2100("ending");
+    let options = serving(dir.path(), &ending, &ending);
+    options.server_config(&[]).unwrap();
+    assert_eq!(troubles(&options, END_SECS - 604_800), []);
+    for (now_secs, state) in [
+        (0, Validity::NotYetValid),
+        (END_SECS - 604_799, Validity::ExpiresSoon),
+        (END_SECS, Validity::ExpiresSoon),
+        (END_SECS + 1, Validity::Expired),
+    ] {
+        assert_eq!(troubles(&options, now_secs), [(false, state), (true, state)]);
+    }
+}
+
+#[tokio::test]
+async fn an_old_authority_in_a_bundle_is_reported_once_a_client_needs_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let (old, new) = (authority_until_2100("old"), authority("new"));
+    let bundle = write(dir.path(), "bundle.pem", [&*old.pem, &*new.pem].concat());
+    let options = TlsOptions { trusted_ca_file: Some(bundle), ..serving(dir.path(), &new, &new) };
+    let acceptor = tokio_rustls::TlsAcceptor::from(options.server_config(&[]).unwrap());
+    assert_eq!(troubles(&options, END_SECS), []);
+    handshake(&acceptor, Some(&signed_by(&old, params("client", for_clients)))).await.unwrap();
+    assert_eq!(troubles(&options, END_SECS), [(true, Validity::ExpiresSoon)]);
 }
 
 #[test]

@@ -144,7 +144,7 @@ impl fmt::Display for VerifyError {
 }
 
 /// Displays Unix seconds in RFC 3339 format, in UTC.
-struct Time(i64);
+pub(super) struct Time(pub i64);
 
 impl fmt::Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
