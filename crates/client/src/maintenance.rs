@@ -17,7 +17,8 @@ calls! {
 impl Client {
     pub async fn status(&self, endpoint: &str) -> Result<StatusResponse, Error> {
         let member = self.dial(endpoint)?;
-        member.unary("/etcdserverpb.Maintenance/Status", Repeat::Harmless, StatusRequest {}).await
+        let request = StatusRequest { with_conditions: true };
+        member.unary("/etcdserverpb.Maintenance/Status", Repeat::Harmless, request).await
     }
 
     pub async fn hash_kv(&self, endpoint: &str, revision: i64) -> Result<HashKvResponse, Error> {

@@ -79,6 +79,7 @@ pub fn parse(text: &str) -> Result<Settings, FileError> {
         if !is_known(key) {
             settings.unknown_keys.push(key.clone());
         }
+        collect_unknown_inside(&[key], value, &mut settings.unknown_keys);
         settings.explicit.insert(key.clone());
     }
     if settings.self_signed_cert_validity == 0 {
@@ -115,6 +116,35 @@ fn is_known(key: &str) -> bool {
         FileKey::None => None,
     };
     retired::file_successor(key).is_some() || flag_table::all().any(|flag| first(flag) == Some(key))
+}
+
+/// Keys of sections that no flag stands for.
+const FILE_ONLY_KEYS: [&[&str]; 2] = [
+    &["client-transport-security", "allowed-cn"],
+    &["client-transport-security", "skip-client-san-verification"],
+];
+
+/// Returns the paths of all known keys that lie inside a section.
+fn nested_keys() -> impl Iterator<Item = &'static [&'static str]> {
+    let of_flags = flag_table::all().filter_map(|flag| match flag.file_key {
+        FileKey::At(path) => Some(path),
+        FileKey::Same | FileKey::None => None,
+    });
+    of_flags.chain(FILE_ONLY_KEYS)
+}
+
+/// Adds the unknown keys below `path` to `unknown`, if `path` is a known section.
+fn collect_unknown_inside(path: &[&str], value: &Value, unknown: &mut Vec<String>) {
+    let is_known = |path: &[&str]| nested_keys().any(|known| known.starts_with(path));
+    let Some(section) = value.as_object().filter(|_| is_known(path)) else { return };
+    for (key, value) in section {
+        let inner = [path, &[key]].concat();
+        if is_known(&inner) {
+            collect_unknown_inside(&inner, value, unknown);
+        } else {
+            unknown.push(inner.join("."));
+        }
+    }
 }
 
 /// Returns the key path, for error messages, and the value of `flag`. Returns `None` if the value is absent
@@ -315,6 +345,16 @@ unknown: whatever
         assert_eq!(settings.snapshot_catchup_entries, 9);
         assert_eq!(settings.advertise_client_urls.len(), 1);
         assert_eq!(settings.unknown_keys, ["unknown"]);
+    }
+
+    #[test]
+    fn unknown_keys_inside_sections_are_named() {
+        let text = "client-transport-security: {keyfile: a, cert-file: b, allowed-cn: [c]}\n\
+                    discovery-config: {client: {secure: {ca: d, cacert: e}}}\nother: {inner: f}";
+        assert_eq!(
+            parse(text).expect("valid").unknown_keys,
+            ["client-transport-security.keyfile", "discovery-config.client.secure.ca", "other"]
+        );
     }
 
     #[test]

@@ -5,8 +5,10 @@
 //! into [`settings`]. [`validation`] rejects inconsistent or unsupported settings. [`start`] then binds the
 //! sockets, starts a [`server::Member`] and serves it until a signal arrives.
 
+mod advice;
 mod auth_token;
 mod banner;
+mod certificates;
 mod command_line;
 mod commands;
 mod config_file;

@@ -5,12 +5,14 @@
 //! field names become hyphens (`member_id` becomes `member-id`).
 
 pub mod line;
+mod retries;
 mod rotation;
 pub mod sampling;
 pub mod sink;
 
 use std::fmt;
 use std::sync::OnceLock;
+use std::time::Instant;
 
 use golang::system_error;
 use serde_json::Value;
@@ -18,8 +20,10 @@ use tracing::field::{Field, Visit};
 use tracing::span;
 use tracing::subscriber::Interest;
 
+use crate::advice;
 use crate::settings::Settings;
 use line::{Caller, Format, Record};
+use retries::Retries;
 use rotation::Rotation;
 use sampling::Sampler;
 use sink::{Output, Sink};
@@ -78,6 +82,7 @@ pub struct Logger {
     format: Format,
     sink: Sink,
     sampler: Sampler,
+    retries: Retries,
 }
 
 /// An error in the logging settings.
@@ -100,6 +105,7 @@ pub fn current() -> &'static Logger {
             format: Format::Json,
             sink: if cfg!(test) { Sink::nowhere() } else { Sink::stderr() },
             sampler: Sampler::default(),
+            retries: Retries::default(),
         })
     })
 }
@@ -121,7 +127,7 @@ pub fn configure(settings: &Settings) -> Result<(), SetupError> {
         false => None,
     };
     let sink = Sink::open(&outputs, rotation).map_err(SetupError::Invalid)?;
-    let logger = Logger { level, format, sink, sampler: Sampler::default() };
+    let logger = Logger { level, format, sink, sampler: Sampler::default(), retries: Retries::default() };
     if CONFIGURED.set(logger).is_ok() {
         // This fails only if a subscriber is already installed.
         let _already_set = tracing::subscriber::set_global_default(Bridge { level });
@@ -143,19 +149,26 @@ fn rotation(outputs: &[Output], json: &str) -> Result<Rotation, String> {
 
 impl Logger {
     pub fn write(&self, record: &Record<'_>) {
-        if record.level < self.level || !self.sampler.admits(record) {
+        if record.level < self.level
+            || !self.retries.admits(record, Instant::now())
+            || !self.sampler.admits(record)
+        {
             return;
         }
         self.sink.write(record, &line::encode(record, self.format));
     }
 }
 
-/// Logs at level `fatal` and ends the process with exit code 1.
+/// Logs at level `fatal` and ends the process with exit code 1. Adds the field `help` if the field `error` has a
+/// known remedy.
 #[track_caller]
 pub fn fatal(message: &str, fields: &[(&str, Value)]) -> ! {
     let location = std::panic::Location::caller();
-    let fields: Vec<(String, Value)> =
+    let field = |name| fields.iter().find(|(key, _)| *key == name).and_then(|(_, value)| value.as_str());
+    let help = field("error").filter(|_| field("help").is_none()).and_then(advice::for_text);
+    let mut fields: Vec<(String, Value)> =
         fields.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect();
+    fields.extend(help.map(|help| ("help".to_owned(), help.into())));
     let caller = Caller { file: location.file(), line: location.line() };
     current().write(&Record { level: Level::Fatal, logger: None, caller, message, fields: &fields });
     std::process::exit(1);
@@ -280,6 +293,10 @@ impl Fields {
         match (field.name(), value) {
             ("message", Value::String(text)) => self.message = text,
             ("logger", Value::String(text)) => self.logger = Some(text),
+            // `tracing` needs field names at compile time, so other fields arrive as a JSON list of pairs.
+            ("more_fields", Value::String(pairs)) => {
+                self.others.extend(serde_json::from_str::<Vec<(String, Value)>>(&pairs).unwrap_or_default());
+            }
             (name, Value::String(text)) => {
                 let text = system_error::without_numbers(&text);
                 self.others.push((name.replace('_', "-"), text.into()));

@@ -1,5 +1,6 @@
 //! Converts settings into the member's [`server::Config`].
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -45,6 +46,7 @@ pub fn build(settings: &Settings, data: MemberData) -> Result<Config, String> {
         initial_advertise_peer_urls: url::texts(&settings.initial_advertise_peer_urls),
         advertise_client_urls: url::texts(&settings.advertise_client_urls),
         initial_cluster: cluster,
+        named_members: named_members(settings),
         initial_cluster_token: settings.initial_cluster_token.clone(),
         initial_cluster_state: match settings.initial_cluster_state.as_str() {
             "existing" => ClusterState::Existing,
@@ -65,7 +67,6 @@ pub fn build(settings: &Settings, data: MemberData) -> Result<Config, String> {
         backend_batch_interval: duration_or(settings.backend_batch_interval, defaults.backend_batch_interval),
         backend_batch_limit: count_or(settings.backend_batch_limit, defaults.backend_batch_limit),
         max_request_bytes: size(settings.max_request_bytes),
-        max_txn_ops: size(settings.max_txn_ops),
         max_learners: usize::try_from(settings.max_learners).unwrap_or(0),
         strict_reconfig_check: settings.strict_reconfig_check,
         auto_compaction,
@@ -93,6 +94,13 @@ pub fn build(settings: &Settings, data: MemberData) -> Result<Config, String> {
         force_new_cluster: settings.force_new_cluster,
         ..defaults
     })
+}
+
+/// Returns the distinct names in `--initial-cluster`. A restart accepts a malformed value, which has none.
+fn named_members(settings: &Settings) -> Vec<String> {
+    let members = url::parse_named(&settings.initial_cluster, &settings.name).unwrap_or_default();
+    let names: BTreeSet<String> = members.into_iter().map(|(name, _)| name).collect();
+    names.into_iter().collect()
 }
 
 fn or_default(value: u64, default: u64) -> u64 {

@@ -21,7 +21,7 @@ pub struct Settings {
     /// The flag name and value of each gate set through a retired flag. Merged into `feature_gates` after
     /// parsing.
     pub retired_gates: BTreeMap<&'static str, (String, bool)>,
-    /// Unrecognised top-level keys of the config file.
+    /// Unrecognised keys of the config file. Those inside a section have the form `section.key`.
     pub unknown_keys: Vec<String>,
 
     pub name: String,

@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinError;
 use transport::ListenUrl;
+use transport::tls::CertificatesInUse;
 
 use crate::data_dir;
 use crate::edge_config;
@@ -25,12 +26,15 @@ use crate::settings::Settings;
 use crate::signals::{self, ImmediateExit, ShutdownSignal, ShutdownSignals};
 use crate::unsynced_disk::UnsyncedDisk;
 use crate::url::texts;
-use crate::{banner, default_host, discovery, notify};
+use crate::{advice, banner, certificates, default_host, discovery, notify};
 
 /// The limit of the thread pool that reads large ranges. Its threads never exit, and the first is created at
 /// start-up. So a range request cannot crash the member when the system refuses new threads.
 const BLOCKING_THREADS_MAX: usize = 16;
 const FOR_EVER: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+
+/// Compat: etcd logs this message for every failed start, whatever the cause.
+const START_FAILED: &str = "discovery failed";
 
 /// Runs the member until it stops. Does not return if a signal stops it.
 pub fn run(mut settings: Settings) -> ExitCode {
@@ -68,7 +72,8 @@ async fn run_member(mut settings: Settings, immediate_exit: ImmediateExit) -> En
     let metrics = Metrics::new();
     let data = data_dir::member_data(&settings);
     discovery::by_service_records(&mut settings, data).await.unwrap_or_else(|error| fail(&error));
-    let (peers, clients) = bind(&settings, &metrics);
+    let certificates = CertificatesInUse::default();
+    let (peers, clients) = bind(&settings, &metrics, &certificates);
     discovery::by_token(&mut settings, data).await.unwrap_or_else(|error| fail(&error));
     let settings = &settings;
     let config = member_config::build(settings, data).unwrap_or_else(|error| fail(&error));
@@ -91,6 +96,7 @@ async fn run_member(mut settings: Settings, immediate_exit: ImmediateExit) -> En
     };
     let mut clients = tokio::spawn(clients.serve(server.clone(), serves_when_ready, wait_for_stop(stopping)));
     log_serving(settings, &server);
+    tokio::spawn(certificates::check_periodically(certificates, server.clone()));
 
     // Until the member is ready, a signal ends the process immediately, without a leadership transfer.
     tokio::select! {
@@ -146,6 +152,11 @@ async fn run_member(mut settings: Settings, immediate_exit: ImmediateExit) -> En
     let _ = tokio::task::spawn_blocking(move || peers.stop()).await;
     log_peer_listeners(settings, "stopped serving peer traffic");
     log_closing(settings, "closed etcd server");
+    if let End::Removed = end {
+        let help =
+            format!("its data cannot be used again. To let it rejoin: {}", server.config().steps_to_rejoin());
+        log!(Level::Warn, "stopped, because this member was removed from its cluster", "help" => help);
+    }
     end
 }
 
@@ -181,7 +192,8 @@ async fn start(config: Config, network: Arc<PeerNetwork>, metrics: Metrics) -> M
         false => Arc::new(RealDisk),
     };
     let environment = Environment { disk, network, metrics, ..Environment::default() };
-    let starting = move || Member::start(config, environment, &runtime);
+    let member_config = config.clone();
+    let starting = move || Member::start(member_config, environment, &runtime);
     match tokio::task::spawn_blocking(starting).await {
         Ok(Ok(member)) => member,
         Ok(Err(error)) => {
@@ -189,9 +201,10 @@ async fn start(config: Config, network: Arc<PeerNetwork>, metrics: Metrics) -> M
                 BootError::Corrupt(_) => "checkInitialHashKV failed",
                 _ => "bootstrap failed",
             };
-            let error = error.to_string();
-            log!(Level::Error, message, "error" => error);
-            fail(&error)
+            log!(Level::Error, message, "error" => error.to_string());
+            let mut fields = vec![("error", error.to_string().into())];
+            fields.extend(advice::for_boot(&error, &config).map(|help| ("help", help.into())));
+            logging::fatal(START_FAILED, &fields)
         }
         Err(error) => fail(&error.to_string()),
     }
@@ -221,14 +234,21 @@ fn on_stop(reason: Option<StopReason>) -> End {
     }
 }
 
-fn bind(settings: &Settings, metrics: &Metrics) -> (Arc<PeerNetwork>, Edge) {
+fn bind(
+    settings: &Settings,
+    metrics: &Metrics,
+    certificates: &CertificatesInUse,
+) -> (Arc<PeerNetwork>, Edge) {
     log!(
         Level::Info,
         "configuring peer listeners",
         "listen-peer-urls" => texts(&settings.listen_peer_urls)
     );
-    let started = |config| PeerNetwork::start(config, &metrics.registry).map_err(|error| peer_error(&error));
-    let peers = edge_config::peer(settings).and_then(started);
+    let peers = edge_config::peer(settings).and_then(|mut config| {
+        config.tls.in_use = certificates.clone();
+        config.dial_tls.in_use = certificates.clone();
+        PeerNetwork::start(config, &metrics.registry).map_err(|error| peer_error(&error))
+    });
     let peers = peers.unwrap_or_else(|error| {
         log!(Level::Error, "creating peer listener failed", "error" => error);
         fail(&error)
@@ -238,7 +258,10 @@ fn bind(settings: &Settings, metrics: &Metrics) -> (Arc<PeerNetwork>, Edge) {
         "configuring client listeners",
         "listen-client-urls" => texts(&settings.listen_client_urls)
     );
-    let clients = edge_config::client(settings).and_then(|config| bound(Edge::bind(config)));
+    let clients = edge_config::client(settings).and_then(|mut config| {
+        config.tls.in_use = certificates.clone();
+        bound(Edge::bind(config))
+    });
     (peers, clients.unwrap_or_else(|error| fail(&error)))
 }
 
@@ -262,10 +285,10 @@ fn listen_error(url: &ListenUrl, source: &io::Error) -> String {
     format!("listen {network} {}: bind: {}", url.address, system_error::reason(source))
 }
 
-/// Logs a start-up error and exits. etcd uses the message "discovery failed" for every cause.
+/// Logs a start-up error and exits.
 #[track_caller]
 fn fail(error: &str) -> ! {
-    logging::fatal("discovery failed", &[("error", error.into())])
+    logging::fatal(START_FAILED, &[("error", error.into())])
 }
 
 fn log_serving(settings: &Settings, server: &Server) {

@@ -30,6 +30,7 @@
 mod activity;
 mod body;
 mod codec;
+mod conditions;
 mod config;
 mod dialer;
 mod hash_kv;

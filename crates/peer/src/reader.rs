@@ -17,6 +17,7 @@ use crate::body::Body;
 use crate::codec::message::MessageDecoder;
 use crate::codec::msgapp::AppendDecoder;
 use crate::codec::{Decode, Frame};
+use crate::conditions;
 use crate::dialer::{DialError, Opened};
 use crate::headers::{CLUSTER_ID, Incompatible, RAFT_TO, authority, hex};
 use crate::local::Local;
@@ -70,6 +71,9 @@ pub async fn read_loop(local: Arc<Local>, peer: Arc<Peer>, kind: StreamKind) {
                 }
                 Ended::Refused(why) => why,
                 Ended::Incompatible { reason, cluster_id } => {
+                    if let (Incompatible::ClusterId, Some(cluster_id)) = (reason, &cluster_id) {
+                        conditions::report_foreign(&local, cluster_id, &url);
+                    }
                     remote_cluster_id = cluster_id;
                     reason.to_string()
                 }

@@ -36,7 +36,7 @@ use crate::peer::Peer;
 use crate::peers::Peers;
 use crate::stream::Admitted;
 use crate::stream_kind::StreamKind;
-use crate::{reader, snapshot, stream};
+use crate::{conditions, reader, snapshot, stream};
 
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -101,6 +101,9 @@ fn admit(local: &Arc<Local>, peers: &Peers, headers: &HeaderMap) -> Result<(), B
             remote_peer_cluster_id = text(CLUSTER_ID),
             "{message}"
         );
+        if incompatible == Incompatible::ClusterId {
+            conditions::report_foreign(local, text(CLUSTER_ID), &peer_urls(headers).join(","));
+        }
         let mut refusal = error(StatusCode::PRECONDITION_FAILED, &incompatible.to_string());
         add_cluster_id(local, &mut refusal);
         return Err(Box::new(refusal));

@@ -4,6 +4,7 @@
 //! `proto/`. `bytes` fields are [`bytes::Bytes`], so decoding from `Bytes` copies no payload. The feature
 //! `client` adds tonic client stubs.
 
+mod condition;
 pub mod rpc;
 pub mod version;
 

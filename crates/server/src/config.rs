@@ -22,6 +22,8 @@ pub struct Config {
     pub advertise_client_urls: Vec<String>,
     /// `(name, peer URL)` pairs of the cluster that is being formed, in the order given.
     pub initial_cluster: Vec<(String, String)>,
+    /// The names in `--initial-cluster`. Unlike `initial_cluster`, they are also set at a restart.
+    pub named_members: Vec<String>,
     pub initial_cluster_token: String,
     pub initial_cluster_state: ClusterState,
     /// Raft tick; etcd's `--heartbeat-interval`.
@@ -42,7 +44,6 @@ pub struct Config {
     pub backend_batch_interval: Duration,
     pub backend_batch_limit: usize,
     pub max_request_bytes: usize,
-    pub max_txn_ops: usize,
     pub max_learners: usize,
     pub strict_reconfig_check: bool,
     pub auto_compaction: AutoCompaction,
@@ -95,6 +96,23 @@ pub enum AutoCompaction {
 pub const DEFAULT_QUOTA_BYTES: i64 = 2 * 1024 * 1024 * 1024;
 
 impl Config {
+    /// Returns the steps that make this node a new member of its running cluster, for messages to the operator.
+    pub fn steps_to_rejoin(&self) -> String {
+        let dirs = std::iter::once(&self.data_dir).chain(&self.wal_dir);
+        format!(
+            "empty the data directory ({}), run etcdctl member add {} --peer-urls={}, then start with \
+             --initial-cluster-state existing",
+            dirs.map(|dir| dir.display().to_string()).collect::<Vec<_>>().join(" and "),
+            self.name,
+            self.initial_advertise_peer_urls.join(",")
+        )
+    }
+
+    /// Returns the steps for a member that the cluster still lists as `id`, but that has lost its data.
+    pub fn steps_to_replace(&self, id: impl std::fmt::Display) -> String {
+        format!("run etcdctl member remove {id}, {}", self.steps_to_rejoin())
+    }
+
     /// Returns etcd's defaults for a single-member cluster.
     pub fn single(name: &str, data_dir: PathBuf) -> Config {
         let peer_url = "http://localhost:2380".to_owned();
@@ -105,6 +123,7 @@ impl Config {
             initial_advertise_peer_urls: vec![peer_url.clone()],
             advertise_client_urls: vec!["http://localhost:2379".to_owned()],
             initial_cluster: vec![(name.to_owned(), peer_url)],
+            named_members: vec![name.to_owned()],
             initial_cluster_token: "etcd-cluster".to_owned(),
             initial_cluster_state: ClusterState::New,
             heartbeat_interval: Duration::from_millis(100),
@@ -119,7 +138,6 @@ impl Config {
             backend_batch_interval: Duration::from_millis(100),
             backend_batch_limit: 10_000,
             max_request_bytes: 1_572_864,
-            max_txn_ops: 128,
             max_learners: 1,
             strict_reconfig_check: true,
             auto_compaction: AutoCompaction::Off,

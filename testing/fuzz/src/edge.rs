@@ -109,7 +109,7 @@ fn watch() -> WatchRequest {
 pub fn authority_seeds() -> Vec<Vec<u8>> {
     let good = call(1, "/etcdserverpb.KV/Put", "a:2379", &framed(&put()));
     let old =
-        call(3, "/etcdserverpb.Maintenance/Status", "http://127.0.0.1:2379", &framed(&StatusRequest {}));
+        call(3, "/etcdserverpb.Maintenance/Status", "http://127.0.0.1:2379", &framed(&StatusRequest::default()));
     let older = call(5, "/etcdserverpb.KV/Range", "#initially=[http://a:1;http://b:2]", &framed(&range()));
     // A block of indexed fields only, split over two frames.
     let indexed =

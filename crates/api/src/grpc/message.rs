@@ -167,7 +167,7 @@ mod tests {
         let request = proto::etcdserverpb::PutRequest { key: Bytes::from_static(b"k"), ..Default::default() };
         let (sizes, all) = drain(Message::encode(&request));
         assert_eq!((sizes, all), (vec![8], vec![0, 0, 0, 0, 3, 10, 1, b'k']));
-        let (sizes, _) = drain(Message::encode(&proto::etcdserverpb::StatusRequest {}));
+        let (sizes, _) = drain(Message::encode(&proto::etcdserverpb::StatusRequest::default()));
         assert_eq!(sizes, [5]);
     }
 

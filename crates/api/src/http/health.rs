@@ -182,11 +182,21 @@ impl Shared {
                 }
             }
         }
+        let verbose = query_pairs(request.uri().query().unwrap_or_default()).any(|(key, _)| key == "verbose");
         if failed {
-            tracing::error!(path, reason = lines, "status-code" = 503, "Health check error");
+            // Failing probes can fill the log, so each of these lines also names the most urgent condition.
+            let cause = self.server.current_conditions().first().map(ToString::to_string);
+            tracing::error!(path, reason = lines, "status-code" = 503, cause, "Health check error");
+        }
+        if verbose && kind == "readyz" && single.is_none() {
+            // Conditions only inform. They never change the status, by which a supervisor may restart the member.
+            for condition in self.server.current_conditions() {
+                lines.push_str(&format!("[!]{} {condition}\n", condition.r#type));
+            }
+        }
+        if failed {
             return plain_error(StatusCode::SERVICE_UNAVAILABLE, &lines);
         }
-        let verbose = query_pairs(request.uri().query().unwrap_or_default()).any(|(key, _)| key == "verbose");
         let text = if verbose { lines + "ok\n" } else { "ok\n".to_owned() };
         let mut response = Response::new(Body::Http(text.into()));
         response.headers_mut().insert(CONTENT_TYPE, TEXT);

@@ -42,7 +42,7 @@ pub(super) fn register(services: &Services, router: &mut Router) {
 }
 
 impl Services {
-    async fn status(&self, call: Call, _: StatusRequest) -> Result<Message, Status> {
+    async fn status(&self, call: Call, request: StatusRequest) -> Result<Message, Status> {
         self.admit_unary(&call, OnLearner::Served)?;
         let server = self.server_for_user(&call).await?;
         let (raft, file, cluster) = (server.raft(), server.file(), server.cluster());
@@ -73,6 +73,7 @@ impl Services {
                 enabled: downgrade.is_some_and(|job| job.enabled),
                 target_version: downgrade.map_or_else(String::new, |job| job.target_version.clone()),
             }),
+            conditions: if request.with_conditions { server.current_conditions() } else { Vec::new() },
         }))
     }
 

@@ -296,7 +296,7 @@ async fn cluster_maintenance_and_health_services() {
     );
 
     let mut maintenance = MaintenanceClient::new(running.channel().await);
-    let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
+    let status = maintenance.status(StatusRequest::default()).await.unwrap().into_inner();
     assert_eq!(
         (&status.version[..], status.leader, &status.errors[..]),
         ("3.7.4", list.members[0].id, &[][..])
@@ -316,7 +316,7 @@ async fn cluster_maintenance_and_health_services() {
         "[-]data_corruption failed: alarm activated: CORRUPT\n[+]serializable_read ok\n[+]linearizable_read ok\n\
          [+]non_learner ok\n\n"
     );
-    let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
+    let status = maintenance.status(StatusRequest::default()).await.unwrap().into_inner();
     assert_eq!(status.errors, ["memberID:5 alarm:CORRUPT"]);
     maintenance.alarm(alarm(2)).await.unwrap();
 

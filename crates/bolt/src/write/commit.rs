@@ -21,12 +21,13 @@ use super::{BucketId, WriteRoot, WriteTx};
 /// Size of the write buffer, large enough to make the system call overhead negligible.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// The three steps of a commit, under bbolt's names.
+/// The steps of a commit. bbolt calls the last two together "write".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitPhase {
     Rebalance,
     Spill,
-    Write,
+    WritePages,
+    WriteMeta,
 }
 
 pub(super) enum Freelist {
@@ -132,7 +133,7 @@ impl<'a> Commit<'a> {
         };
         (self.on_finished)(CommitPhase::Spill);
         let written = self.write(&shared, &meta, list)?;
-        (self.on_finished)(CommitPhase::Write);
+        (self.on_finished)(CommitPhase::WriteMeta);
         self.publish(&shared, meta, written);
         Ok(())
     }
@@ -461,6 +462,7 @@ impl<'a> Commit<'a> {
             written.write(shared, &bytes, span.start * page_size)?;
         }
         written.sync(shared, "sync the database file")?;
+        (self.on_finished)(CommitPhase::WritePages);
         written.write(shared, &meta.encode(meta.txid % 2), meta.txid % 2 * page_size)?;
         written.sync(shared, "sync the meta page")?;
         buffer.clear();

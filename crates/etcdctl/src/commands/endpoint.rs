@@ -8,8 +8,8 @@ use tokio::task::JoinSet;
 
 use super::group;
 use crate::connection::Session;
-use crate::output::Answer;
 use crate::output::answer::Health;
+use crate::output::{Answer, Format};
 use crate::wait;
 
 pub const CLUSTER: Flag = Flag::bool("cluster", "use all endpoints from the cluster member list");
@@ -140,6 +140,14 @@ async fn status(mut invocation: Invocation) -> Outcome {
         }
     }
     session.format.print(&Answer::EndpointStatus(&all))?;
+    // The other formats are for programs, which may read stderr together with stdout.
+    if matches!(session.format, Format::Simple { .. } | Format::Table) {
+        for (endpoint, response) in &all {
+            for condition in &response.conditions {
+                print_diagnostic(format!("Condition of {endpoint}: {condition}"));
+            }
+        }
+    }
     if failed { Err(Exit::silent(exit::ERROR)) } else { Ok(()) }
 }
 

@@ -48,7 +48,11 @@ pub fn render(answer: &Answer<'_>, hex: bool) -> Json {
         }
         Answer::EndpointHealth(all) => null_if_empty(Json::list(all, health)),
         Answer::EndpointStatus(all) => null_if_empty(Json::list(all, |(endpoint, response)| {
-            Json::Object(vec![("Endpoint", Json::text(endpoint)), ("Status", status(response))])
+            let mut fields = vec![("Endpoint", Json::text(endpoint)), ("Status", status(response))];
+            if !response.conditions.is_empty() {
+                fields.push(("Conditions", Json::list(&response.conditions, condition)));
+            }
+            Json::Object(fields)
         })),
         Answer::EndpointHashKv(all) => null_if_empty(Json::list(all, |(endpoint, response)| {
             Json::Object(vec![("Endpoint", Json::text(endpoint)), ("HashKV", hash_kv(response))])
@@ -241,6 +245,19 @@ fn health(health: &Health) -> Json {
         fields.push(("error", Json::text(&health.error)));
     }
     Json::Object(fields)
+}
+
+fn condition(condition: &Condition) -> Json {
+    let detail = |detail: &ConditionDetail| {
+        Json::Object(vec![("name", Json::text(&detail.name)), ("value", Json::text(&detail.value))])
+    };
+    Json::Object(vec![
+        ("type", Json::text(&condition.r#type)),
+        ("message", Json::text(&condition.message)),
+        ("since", Json::text(&condition.since)),
+        ("details", Json::list(&condition.details, detail)),
+        ("help", Json::text(&condition.help)),
+    ])
 }
 
 fn status(r: &StatusResponse) -> Json {

@@ -896,9 +896,12 @@ pub struct DowngradeInfo {
 }
 #[allow(clippy::large_enum_variant)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct StatusRequest {}
+pub struct StatusRequest {
+    #[prost(bool, tag = "1000")]
+    pub with_conditions: bool,
+}
 #[allow(clippy::large_enum_variant)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatusResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
@@ -926,6 +929,30 @@ pub struct StatusResponse {
     pub db_size_quota: i64,
     #[prost(message, optional, tag = "13")]
     pub downgrade_info: ::core::option::Option<DowngradeInfo>,
+    #[prost(message, repeated, tag = "1000")]
+    pub conditions: ::prost::alloc::vec::Vec<Condition>,
+}
+#[allow(clippy::large_enum_variant)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Condition {
+    #[prost(string, tag = "1")]
+    pub r#type: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub since: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "4")]
+    pub details: ::prost::alloc::vec::Vec<ConditionDetail>,
+    #[prost(string, tag = "5")]
+    pub help: ::prost::alloc::string::String,
+}
+#[allow(clippy::large_enum_variant)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConditionDetail {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
 }
 #[allow(clippy::large_enum_variant)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

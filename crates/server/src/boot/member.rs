@@ -23,6 +23,7 @@ use crate::stages::backend::{BackendStage, Queues};
 use crate::stages::log::LogStage;
 use crate::stages::raft::RaftStage;
 use crate::stages::watch_history::WatchHistoryStage;
+use crate::state::conditions::Conditions;
 use crate::state::environment::Environment;
 use crate::state::inlet::{Inlet, TakesTurns};
 use crate::state::inputs::{ApplyInput, BackendInput, Batch, LogInput, RaftInput, WatchHistoryInput};
@@ -33,6 +34,7 @@ use crate::state::progress::{FileProgress, RaftProgress};
 use crate::state::read_waiters::{ApplyWaiters, ReadQueue};
 use crate::state::request_id::RequestIds;
 use crate::state::shared::{Flow, Shared, StopReason};
+use crate::state::slow_syncs::SlowSyncs;
 use crate::state::tokens::Tokens;
 use crate::state::waiters::Waiters;
 
@@ -287,6 +289,10 @@ fn share(config: Config, environment: Environment, booted: &mut Booted, inlets: 
     let tokens = Tokens::new(&config.auth_token);
     Shared {
         request_ids: RequestIds::new(member_id, clock.unix_time().as_millis() as u64),
+        conditions: Conditions::new(clock.clone(), metrics.server.condition.clone()),
+        cluster_history: Mutex::default(),
+        log_syncs: SlowSyncs::new(clock.clone(), config.heartbeat_interval),
+        database_syncs: SlowSyncs::new(clock.clone(), config.heartbeat_interval),
         config,
         metrics,
         member_id,

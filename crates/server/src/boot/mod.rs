@@ -89,6 +89,8 @@ pub enum BootError {
     },
     /// The configuration is inconsistent, or does not match the existing cluster.
     Config(String),
+    /// The data directory is empty, but the cluster has seen this member run before.
+    AlreadyBootstrapped(MemberId),
     /// The data directory is damaged, or incompatible with this release.
     Data(String),
     /// The keys are unreadable, or differ from those of the other members.
@@ -99,6 +101,7 @@ impl fmt::Display for BootError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             BootError::Io { action, error } => write!(f, "{action}: {error}"),
+            BootError::AlreadyBootstrapped(id) => write!(f, "member {id} has already been bootstrapped"),
             BootError::Wal(error) => write!(f, "write-ahead log: {error}"),
             BootError::File { path, error } => write!(f, "database file {}: {error}", path.display()),
             BootError::Config(text) | BootError::Data(text) | BootError::Corrupt(text) => f.write_str(text),

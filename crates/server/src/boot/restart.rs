@@ -53,6 +53,10 @@ impl Dir<'_> {
         old_members::save(&db, &self.db_path, &corrections)?;
         if self.config.force_new_cluster {
             self.force_new_cluster(&mut wal, &db, &mut log, me, ClusterId(metadata.cluster_id))?;
+            tracing::warn!(
+                help = "remove the flag before you run etcdctl member add, or the next restart splits the cluster",
+                "--force-new-cluster removes all other members at every start"
+            );
         }
         self.assemble(wal, db, me, ClusterId(metadata.cluster_id), log)
     }

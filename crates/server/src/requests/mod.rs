@@ -1,6 +1,7 @@
 //! The methods of [`server::Server`], which `api` and `peer` call. Its doc lists the files.
 
 pub mod access;
+mod diagnosis;
 mod downgrade;
 pub mod from_peers;
 mod leadership;

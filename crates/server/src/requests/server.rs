@@ -32,6 +32,7 @@ use crate::state::shared::{Shared, StopReason};
 /// | `members.rs` | listing and changing members |
 /// | `leadership.rs` | confirming and transferring leadership |
 /// | `maintenance.rs` | compaction, alarms, defragmentation, hashes, snapshots |
+/// | `diagnosis.rs` | conditions: the troubles that the member has now |
 /// | `downgrade.rs` | downgrades |
 /// | `from_peers.rs` | raft messages and snapshots from other members |
 /// | `propose.rs` | the way into the log that all writes share (internal) |
@@ -58,6 +59,7 @@ impl Server {
 
     /// Updates the metrics that are sampled on demand. Call this before a scrape.
     pub fn refresh_metrics(&self) {
+        self.diagnose();
         let counters = self.shared.hub.counters();
         let metrics = &self.shared.metrics.mvcc;
         metrics.watch_stream.set(counters.streams as i64);

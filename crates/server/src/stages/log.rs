@@ -149,7 +149,10 @@ impl LogStage {
             match low_priority::spawn_with("segment", preparation, prepare) {
                 Ok(thread) => self.preparing = Some(thread),
                 Err((error, preparation)) => {
-                    tracing::warn!(%error, "failed to start a thread to prepare the next segment of the write-ahead log");
+                    tracing::warn!(
+                        %error,
+                        "failed to start a thread to prepare the next segment of the write-ahead log"
+                    );
                     self.next_preparation = self.shared.clock.elapsed() + PREPARATION_RETRY;
                     self.wal.finish_preparation(preparation)?;
                 }
@@ -219,7 +222,9 @@ impl LogStage {
         if must_sync {
             metrics.wal_write_bytes.add(self.wal.waiting_bytes() as i64);
             let syncing = Instant::now();
+            shared.log_syncs.begin();
             self.wal.sync()?;
+            shared.log_syncs.finish();
             let took = syncing.elapsed();
             metrics.wal_fsync.observe(took.as_secs_f64());
             if took > SLOW_SYNC {

@@ -21,6 +21,8 @@ pub struct Metrics {
 
 #[derive(Clone)]
 pub struct ServerMetrics {
+    /// Label: type. Only Kelson has it.
+    pub condition: IntGaugeVec,
     pub has_leader: IntGauge,
     pub is_leader: IntGauge,
     pub is_learner: IntGauge,
@@ -219,6 +221,11 @@ impl ServerMetrics {
     fn new(make: &Maker) -> ServerMetrics {
         let apply_buckets = (0.0001, 2.0, 20);
         ServerMetrics {
+            condition: make.gauges(
+                "kelson_condition",
+                "Whether the member has this trouble now. 1 is yes, 0 is no.",
+                &["type"],
+            ),
             has_leader: make.gauge("etcd_server_has_leader", "Whether a leader is known. 1 is yes, 0 is no."),
             is_leader: make.gauge("etcd_server_is_leader", "Whether this member leads. 1 is yes, 0 is no."),
             is_learner: make

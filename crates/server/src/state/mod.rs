@@ -3,6 +3,7 @@
 pub mod allowance;
 pub mod answers;
 pub mod clock;
+pub mod conditions;
 pub mod environment;
 pub mod image;
 pub mod inlet;
@@ -17,6 +18,7 @@ pub mod quota;
 pub mod read_waiters;
 pub mod request_id;
 pub mod shared;
+pub mod slow_syncs;
 pub mod tokens;
 pub mod version;
 pub mod waiters;

@@ -18,6 +18,7 @@ use crate::error::Error;
 use crate::network::Network;
 use crate::state::answers::{Confirmation, HashKvAnswer};
 use crate::state::clock::Clock;
+use crate::state::conditions::Conditions;
 use crate::state::inlet::Inlet;
 use crate::state::inputs::{BackendInput, Batch, RaftInput};
 use crate::state::lessor::SharedLessor;
@@ -26,6 +27,7 @@ use crate::state::passwords::Passwords;
 use crate::state::progress::{FileProgress, RaftProgress};
 use crate::state::read_waiters::{ApplyWaiters, ReadQueue};
 use crate::state::request_id::RequestIds;
+use crate::state::slow_syncs::SlowSyncs;
 use crate::state::tokens::Tokens;
 use crate::state::version;
 use crate::state::waiters::Waiters;
@@ -64,6 +66,10 @@ pub struct Shared {
     pub leader: watch::Sender<Option<MemberId>>,
     /// When the last leader was elected, as this member saw it.
     pub leader_since: Mutex<Option<Duration>>,
+    pub conditions: Conditions,
+    pub cluster_history: Mutex<ClusterHistory>,
+    pub log_syncs: SlowSyncs,
+    pub database_syncs: SlowSyncs,
     /// `Some` once the member begins to stop.
     pub stop: watch::Sender<Option<StopReason>>,
     /// Set by the apply stage to request the NOSPACE alarm; cleared by the task that proposes it.
@@ -78,6 +84,14 @@ pub struct Shared {
     pub to_raft: Inlet<RaftInput>,
     pub batches_to_backend: Sender<Batch>,
     pub to_backend: Sender<BackendInput>,
+}
+
+/// The facts about the cluster that one diagnosis keeps for the next.
+#[derive(Default)]
+pub struct ClusterHistory {
+    pub leaderless_since: Option<Duration>,
+    /// Whether the cluster has had several members since this one started.
+    pub had_other_members: bool,
 }
 
 /// Why the member stops.

@@ -3,6 +3,7 @@
 mod auto_compaction;
 mod cluster_version;
 mod corruption;
+mod diagnosis;
 mod first_election;
 mod lease_checkpoints;
 mod lease_expiry;
@@ -45,6 +46,7 @@ impl Server {
         tasks.spawn_on(cluster_version::monitor_versions(self.clone()), runtime);
         tasks.spawn_on(cluster_version::end_downgrade(self.clone()), runtime);
         tasks.spawn_on(no_space_alarm::raise_when_wanted(self.clone()), runtime);
+        tasks.spawn_on(diagnosis::diagnose_periodically(self.clone()), runtime);
         tasks
     }
 }

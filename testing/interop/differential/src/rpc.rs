@@ -166,7 +166,7 @@ impl Rpc {
 
     pub fn status() -> Rpc {
         let path = "/etcdserverpb.Maintenance/Status";
-        Rpc { show: status, ..Rpc::new::<_, pb::StatusResponse>(path, &pb::StatusRequest {}) }
+        Rpc { show: status, ..Rpc::new::<_, pb::StatusResponse>(path, &pb::StatusRequest::default()) }
     }
 
     pub fn alarm(request: &pb::AlarmRequest) -> Rpc {

@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use bolt::{CommitPhase, WriteTx};
 
-use crate::state::metrics::DiskMetrics;
+use crate::state::shared::Shared;
 
 /// Commits `tx`, and records the duration of the commit and of each of its phases.
-pub fn measured(tx: WriteTx, metrics: &DiskMetrics) -> bolt::Result<()> {
+pub fn measured(tx: WriteTx, shared: &Shared) -> bolt::Result<()> {
+    let metrics = &shared.metrics.disk;
     let started = Instant::now();
     let [mut rebalance, mut spill, mut write] = [Duration::ZERO; 3];
     let mut phase_started = started;
@@ -15,7 +16,15 @@ pub fn measured(tx: WriteTx, metrics: &DiskMetrics) -> bolt::Result<()> {
         let total = match finished {
             CommitPhase::Rebalance => &mut rebalance,
             CommitPhase::Spill => &mut spill,
-            CommitPhase::Write => &mut write,
+            // The disk is judged by the sync of the meta page alone, because the first sync grows with the batch.
+            CommitPhase::WritePages => {
+                shared.database_syncs.begin();
+                &mut write
+            }
+            CommitPhase::WriteMeta => {
+                shared.database_syncs.finish();
+                &mut write
+            }
         };
         let now = Instant::now();
         *total += now - phase_started;

@@ -137,7 +137,7 @@ impl BackendStage {
         for key in &slice {
             tx.delete(buckets.id(Bucket::Key), key)?;
         }
-        commit::measured(tx, &self.shared.metrics.disk)?;
+        commit::measured(tx, &self.shared)?;
         self.rebase_views()?;
         compaction.step = Step::Deleting(job);
         compaction.deleted += slice.len() as u64;

@@ -365,7 +365,7 @@ impl BackendStage {
         let mut tx = self.db.begin_write()?;
         let buckets = Buckets::open(&mut tx)?;
         write_batches(&mut tx, &buckets, &batches)?;
-        commit::measured(tx, &self.shared.metrics.disk)?;
+        commit::measured(tx, &self.shared)?;
         if let Some(chunk) = batches.iter().rev().find_map(|batch| batch.chunk.as_ref()) {
             self.folded = Some(chunk.last());
         }

@@ -204,7 +204,11 @@ impl RaftStage {
         match self.node.step(message) {
             Ok(()) => {}
             Err(error) if error.is_fatal() => {
-                self.shared.fail(format!("raft message {kind:?} of member {from}: {error}"));
+                let steps = self.shared.config.steps_to_replace(self.shared.member_id);
+                self.shared.fail(format!(
+                    "raft message {kind:?} of member {from}: {error} This member has lost data that it had \
+                     acknowledged, so it must join as a new one: {steps}"
+                ));
             }
             Err(error) => tracing::debug!(%error, ?kind, %from, "ignored a raft message"),
         }

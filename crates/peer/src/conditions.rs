@@ -1,0 +1,70 @@
+//! Describes troubles with other members, and reports them as conditions.
+
+use std::time::Duration;
+
+use membership::MemberId;
+use server::{Condition, ConditionKind};
+
+use crate::headers::parse_id;
+use crate::local::Local;
+
+/// A condition ends if it is not reported again within this time, for example because the peer was removed.
+/// Probes and foreign peers repeat much more often.
+const LIFETIME: Duration = Duration::from_secs(10);
+
+/// A foreign peer is not authenticated, so its URLs are cut to this length.
+const URL_CHARS_MAX: usize = 200;
+
+pub fn report_unreachable(local: &Local, id: MemberId, url: &str, error: &str) {
+    let name = local.server().member_name(id);
+    let help = if error.contains("first record does not look like") {
+        format!(
+            "{name} does not use TLS at {url}: correct its --listen-peer-urls, or run etcdctl member update {id}"
+        )
+    } else if error.contains("remote error: tls") {
+        format!(
+            "{name} rejects this member: renew --peer-cert-file here, or correct --peer-trusted-ca-file there"
+        )
+    } else if error.contains("x509: ") {
+        format!(
+            "this member rejects {name}: renew --peer-cert-file there, or correct --peer-trusted-ca-file here"
+        )
+    } else {
+        format!(
+            "start {name}; if it runs, read its log and check the network and TLS to {url}; if it is lost for good, \
+             and the cluster has a leader: etcdctl member remove {id}"
+        )
+    };
+    let condition = Condition::new(ConditionKind::PeerUnreachable, "peer does not answer", help)
+        .with("peer", name)
+        .with("url", url)
+        .with("error", error);
+    local.server().conditions().report(condition.about(id), LIFETIME);
+}
+
+pub fn report_clock_drift(local: &Local, id: MemberId, drift: Duration) {
+    let name = local.server().member_name(id);
+    let help = format!(
+        "certificates and tokens may be rejected: compare timedatectl here and on {name}, and run timedatectl \
+         set-ntp true where the time is wrong"
+    );
+    let condition = Condition::new(ConditionKind::PeerClockDrift, "peer's clock is off", help)
+        .with("peer", name)
+        .with("clock-drift", format!("{:.1}s", drift.as_secs_f64()));
+    local.server().conditions().report(condition.about(id), LIFETIME);
+}
+
+/// Reports a member of another cluster that has called this one, or that answers at a peer's URL. Ignores a
+/// malformed `cluster_id`, which no etcd sends.
+pub fn report_foreign(local: &Local, cluster_id: &str, urls: &str) {
+    let Some(cluster_id) = parse_id(cluster_id, 16) else { return };
+    let help = "one side was started with an old data directory, or with another --initial-cluster or \
+                --initial-cluster-token. Compare etcdctl member list on both, and stop the wrong one. To let it \
+                join: etcdctl member remove if it is listed, etcdctl member add, then start it with an empty data \
+                directory and --initial-cluster-state existing";
+    let condition = Condition::new(ConditionKind::ForeignPeers, "foreign peers", help)
+        .with("url", urls.chars().take(URL_CHARS_MAX).collect::<String>())
+        .with("their-cluster-id", cluster_id.to_string())
+        .with("our-cluster-id", local.identity().cluster_id.to_string());
+    local.server().conditions().report(condition.about(cluster_id), LIFETIME);
+}

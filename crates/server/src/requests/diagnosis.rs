@@ -1,0 +1,220 @@
+//! Derives conditions from the member's own state: its leader, alarms, members and disks.
+//!
+//! `peer` reports the conditions of the other members, and `etcd` those of the certificates.
+
+use std::path::Path;
+use std::time::Duration;
+
+use apply::AlarmKind;
+use golang::duration;
+use golang::number::human_bytes;
+use membership::{Member, MemberId};
+use proto::etcdserverpb as pb;
+
+use crate::requests::server::Server;
+use crate::state::conditions::{Condition, ConditionKind, Conditions};
+use crate::state::shared::ClusterHistory;
+use crate::state::slow_syncs::SlowSyncs;
+
+/// Election timeouts to wait for the first leader after a start. A healthy first election can take two.
+const FIRST_ELECTION_TIMEOUTS: u32 = 3;
+
+impl Server {
+    /// Returns the list to which other crates report their conditions.
+    pub fn conditions(&self) -> &Conditions {
+        &self.shared.conditions
+    }
+
+    /// Returns the conditions that hold now, the most urgent first.
+    pub fn current_conditions(&self) -> Vec<pb::Condition> {
+        self.diagnose();
+        self.shared.conditions.list()
+    }
+
+    /// Returns a member's name, or its id if it has none.
+    pub fn member_name(&self, id: MemberId) -> String {
+        let name = self.cluster().member(id).map(|member| member.attributes.name.clone());
+        name.filter(|name| !name.is_empty()).unwrap_or_else(|| id.to_string())
+    }
+
+    /// Brings the conditions up to date.
+    pub(crate) fn diagnose(&self) {
+        let shared = &self.shared;
+        // The lock also keeps an older diagnosis from overwriting a newer one.
+        let mut history = shared.cluster_history.lock();
+        if shared.stop.borrow().is_some() {
+            return;
+        }
+        let conditions = &shared.conditions;
+        conditions.replace(ConditionKind::NoLeader, self.no_leader(&mut history));
+        conditions.replace(ConditionKind::ClusterOfOne, self.cluster_of_one(&mut history));
+        let alarms = [AlarmKind::NoSpace, AlarmKind::Corrupt];
+        conditions
+            .replace(ConditionKind::ReadOnly, alarms.into_iter().filter_map(|kind| self.read_only(kind)));
+        let log = self.slow_disk(&shared.log_syncs, &shared.config.wal_dir());
+        let database = self.slow_disk(&shared.database_syncs, &shared.config.snap_dir());
+        conditions.replace(ConditionKind::SlowDisk, log.into_iter().chain(database));
+        conditions.tick();
+    }
+
+    fn is_reachable(&self, id: MemberId) -> bool {
+        id == self.member_id() || self.shared.network.active_for(id).is_some()
+    }
+
+    fn no_leader(&self, history: &mut ClusterHistory) -> Option<Condition> {
+        // A learner starts no election, so it never forgets its last leader.
+        if self.raft().leader().is_some_and(|leader| !self.is_learner() || self.is_reachable(leader)) {
+            history.leaderless_since = None;
+            return None;
+        }
+        let now = self.shared.clock.elapsed();
+        let age = now - *history.leaderless_since.get_or_insert(now);
+        let timeouts = if self.shared.leader_since.lock().is_some() { 1 } else { FIRST_ELECTION_TIMEOUTS };
+        if age < self.config().election_timeout * timeouts {
+            return None;
+        }
+        let cluster = self.cluster();
+        let voters = cluster.members().filter(|member| !member.is_learner);
+        let (reachable, mut missing): (Vec<_>, Vec<_>) =
+            voters.partition(|member| self.is_reachable(member.id));
+        missing.sort_by_key(|member| &member.attributes.name);
+        let names: Vec<String> = missing.iter().map(|member| self.member_name(member.id)).collect();
+        let help = match cluster.member(self.member_id()) {
+            Some(_) => quorum_help(reachable.len(), &missing, &names),
+            None => format!(
+                "this member is joining, and no leader has contacted it yet: check that the other members run and \
+                 can reach {}, and that etcdctl member list shows that URL",
+                self.config().initial_advertise_peer_urls.join(",")
+            ),
+        };
+        let condition = Condition::new(ConditionKind::NoLeader, "no leader", help)
+            .with("reachable", format!("{} of {} voters", reachable.len(), reachable.len() + missing.len()))
+            .with("missing", names);
+        Some(condition.aged(age))
+    }
+
+    fn cluster_of_one(&self, history: &mut ClusterHistory) -> Option<Condition> {
+        let named = &self.config().named_members;
+        // The member list is current only once an entry of the present term has been applied.
+        let is_current = self.raft().leader().is_some() && self.raft().applied_term() == self.raft().term();
+        if named.len() < 2 || !is_current {
+            return None;
+        }
+        // A cluster that has shrunk while this member ran was shrunk on purpose.
+        history.had_other_members |= !self.shared.is_alone();
+        if history.had_other_members || !self.is_leader() {
+            return None;
+        }
+        let help = "the members of --initial-cluster do not share this data. After a restore: stop them all, and run \
+                    etcdutl snapshot restore on each with its --name, --initial-advertise-peer-urls and the full \
+                    --initial-cluster. To keep this member's data: etcdctl member add for each of the others, with \
+                    empty data directories. If one member is intended, name only it in --initial-cluster";
+        let condition = Condition::new(ConditionKind::ClusterOfOne, "cluster of one among several", help)
+            .with("initial-cluster", named.clone())
+            .with("data-dir", self.config().data_dir.display().to_string());
+        Some(condition)
+    }
+
+    fn read_only(&self, kind: AlarmKind) -> Option<Condition> {
+        let alarms = self.alarms().into_iter().filter(|alarm| alarm.kind == kind);
+        let members: Vec<MemberId> = alarms.map(|alarm| alarm.member).collect();
+        if members.is_empty() {
+            return None;
+        }
+        let help = match kind {
+            AlarmKind::NoSpace => format!(
+                "a database has reached its quota: etcdctl compaction {}, etcdctl defrag --cluster, etcdctl alarm \
+                 disarm. If it stays full, delete keys first, or raise --quota-backend-bytes on all members",
+                self.view().revision().get()
+            ),
+            AlarmKind::Corrupt => "the members' data differ, so reads fail too: find the odd one with etcdctl \
+                 endpoint hashkv --cluster, replace it (etcdctl member remove, etcdctl member add, start it with an \
+                 empty data directory), then etcdctl alarm disarm"
+                .to_owned(),
+        };
+        let size = |bytes: i64| human_bytes(bytes.unsigned_abs());
+        let condition = Condition::new(ConditionKind::ReadOnly, "read-only", help)
+            .with("alarm", kind.name())
+            .with("members", members.iter().map(|id| self.member_name(*id)).collect::<Vec<_>>())
+            .with("size", size(self.file().size()))
+            .with("size-in-use", size(self.file().size_in_use()))
+            .with("quota", self.config().quota().map_or_else(|| "none".to_owned(), size));
+        Some(condition.about(kind.name()))
+    }
+
+    fn slow_disk(&self, syncs: &SlowSyncs, dir: &Path) -> Option<Condition> {
+        let slowness = syncs.check()?;
+        let mut help =
+            "find other load on this disk (iostat -x 1), or move the directory to a faster one".to_owned();
+        if self.is_leader() && !self.shared.is_alone() {
+            help += "; meanwhile let another member lead: etcdctl move-leader ID";
+        }
+        let limit = duration::format(self.config().heartbeat_interval);
+        let condition = Condition::new(ConditionKind::SlowDisk, "slow disk", help)
+            .with("directory", dir.display().to_string())
+            .with("slow-syncs", format!("{} above {limit} in the last minute", slowness.count))
+            .with("longest", duration::format(Duration::from_millis(slowness.longest.as_millis() as u64)));
+        Some(condition.about(dir.display()).aged(slowness.age))
+    }
+}
+
+/// Returns the way back to a quorum. `names` has one entry for each of the `missing` voters.
+fn quorum_help(reachable: usize, missing: &[&Member], names: &[String]) -> String {
+    let quorum = (reachable + missing.len()) / 2 + 1;
+    let to_start = match (quorum.saturating_sub(reachable), missing) {
+        (0, _) => {
+            return "enough voters are connected, but they elect no leader: they may hang, or the network may fail \
+                    in one direction; run etcdctl endpoint status on each"
+                .to_owned();
+        }
+        (_, [added]) if added.attributes.name.is_empty() => {
+            return format!(
+                "member {} was added but has never started: start it at {} with --initial-cluster-state existing; \
+                 if that URL is wrong, restart this member once with --force-new-cluster",
+                added.id,
+                added.peer_urls.join(",")
+            );
+        }
+        (1, _) => names.join(" or "),
+        (needed, _) => format!("{needed} of {}", names.join(", ")),
+    };
+    let lost = match missing.len() {
+        1 => "it is",
+        2 => "both are",
+        _ => "they are",
+    };
+    format!(
+        "start {to_start}, or repair the connection; if {lost} lost for good: etcdutl snapshot restore, or \
+         --force-new-cluster on one member only"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use membership::Attributes;
+
+    use super::*;
+
+    #[test]
+    fn the_help_says_how_many_voters_must_return() {
+        for (reachable, missing, expected) in [
+            (1, &["b", "c"][..], "start b or c, or repair the connection; if both are lost"),
+            (1, &["b"], "start b, or repair the connection; if it is lost"),
+            (2, &["c", "d"], "start c or d,"),
+            (1, &["b", "c", "d", "e"], "start 2 of b, c, d, e,"),
+            (1, &[""], "member 7 was added but has never started: start it at http://wrong:2380 "),
+            (2, &["c"], "enough voters are connected"),
+        ] {
+            let names: Vec<String> = missing.iter().map(|name| (*name).to_owned()).collect();
+            let member = |name: &String| Member {
+                id: MemberId(7),
+                peer_urls: vec!["http://wrong:2380".to_owned()],
+                is_learner: false,
+                attributes: Attributes { name: name.clone(), client_urls: Vec::new() },
+            };
+            let members: Vec<Member> = names.iter().map(member).collect();
+            let help = quorum_help(reachable, &members.iter().collect::<Vec<_>>(), &names);
+            assert!(help.starts_with(expected), "{help}");
+        }
+    }
+}
