@@ -95,7 +95,7 @@ fn count_below<K: AsRef<[u8]>>(keys: &[K], end: &[u8]) -> usize {
 fn prefetch_keys(page: Page<'_>) -> Result<()> {
     if page.count <= PREFETCHED_KEYS_MAX {
         for index in 0..page.count {
-            disk::prefetch(page.key(index)?);
+            disk::prefetch_cache_lines(page.key(index)?);
         }
     }
     Ok(())

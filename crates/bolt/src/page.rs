@@ -265,7 +265,7 @@ impl Pages {
     pub fn prefetch_header(&self, id: u64) {
         if id < self.high_water {
             let offset = id * u64::from(self.page_size);
-            disk::prefetch(self.mapping.bytes(offset, PAGE_HEADER_SIZE + 7 * ELEMENT_SIZE));
+            disk::prefetch_cache_lines(self.mapping.bytes(offset, PAGE_HEADER_SIZE + 7 * ELEMENT_SIZE));
         }
     }
 

@@ -12,7 +12,7 @@ mod real;
 
 pub use mem::MemDisk;
 pub use parallel::on_all_cores;
-pub use prefetch::prefetch;
+pub use prefetch::prefetch_cache_lines;
 pub use real::RealDisk;
 
 use std::io;

@@ -5,7 +5,7 @@ const CACHE_LINE_BYTES: usize = 64;
 /// Starts loading `bytes` into the processor's cache, and returns at once. It never causes a page fault, so it
 /// does nothing for bytes that are still on disk.
 #[inline]
-pub fn prefetch(bytes: &[u8]) {
+pub fn prefetch_cache_lines(bytes: &[u8]) {
     bytes.iter().step_by(CACHE_LINE_BYTES).for_each(prefetch_line);
 }
 

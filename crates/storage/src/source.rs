@@ -59,7 +59,7 @@ impl RecordSource for FileSource {
     }
 
     fn prefetch(&self, at: FileRef) {
-        disk::prefetch(self.bytes(FileRef { len: at.len.min(PREFETCH_BYTES), ..at }));
+        disk::prefetch_cache_lines(self.bytes(FileRef { len: at.len.min(PREFETCH_BYTES), ..at }));
     }
 
     fn bytes(&self, at: FileRef) -> &[u8] {

@@ -65,6 +65,18 @@ fn all() -> RangeQuery {
 }
 
 #[test]
+fn a_long_list_has_key_order_wherever_its_records_are() {
+    let mut member = Member::new();
+    // 7919 is prime, so each key is written once, in scattered order.
+    for turn in 0..5_000 {
+        member.put(&format!("{:04}", turn * 7919 % 5_000), "", 0);
+    }
+    member.fold(4_500);
+    let expected: Vec<String> = (0..5_000).map(|key| format!("{key:04}")).collect();
+    assert_eq!(keys(&member.range(&all()).unwrap()), expected);
+}
+
+#[test]
 fn an_empty_store_is_at_revision_one() {
     let member = Member::new();
     let result = member.range(&all()).unwrap();
