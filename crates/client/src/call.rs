@@ -311,7 +311,7 @@ fn pool(config: &Config, endpoints: Vec<Endpoint>, ping_interval: &PingInterval)
         };
         (endpoint, connector)
     });
-    Ok(Pool::new(nodes.collect()))
+    Ok(Pool::new(nodes.collect(), config.on_connection.clone()))
 }
 
 /// Rewrites tonic's error for an oversized response as grpc-go's. Returns other statuses unchanged.

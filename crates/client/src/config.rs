@@ -11,6 +11,18 @@ pub const MAX_SEND_BYTES: usize = 2 << 20;
 
 pub type OnWarning = Arc<dyn Fn(&Warning<'_>) + Send + Sync>;
 
+pub type OnConnection = Arc<dyn Fn(&Endpoint, ConnectionState) + Send + Sync>;
+
+/// The state of the connection to one endpoint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConnectionState {
+    /// No attempt has finished since the first call, or since the connection closed.
+    Connecting,
+    Connected,
+    /// The latest attempt failed with this error. Further attempts follow.
+    Failed(String),
+}
+
 /// The HTTP/2 receive windows, per call and per connection. A full connection window stalls all its calls.
 ///
 /// h2 closes a connection when the overhead of its unread small frames exceeds half the connection window. That window must
@@ -55,6 +67,8 @@ pub struct Config {
     pub token: Option<String>,
     /// Called after each failed attempt of a unary call.
     pub on_warning: Option<OnWarning>,
+    /// Called when an endpoint's connection changes its state, and after each failed attempt to connect.
+    pub on_connection: Option<OnConnection>,
 }
 
 impl Config {
@@ -74,6 +88,7 @@ impl Config {
             user: None,
             token: None,
             on_warning: None,
+            on_connection: None,
         }
     }
 }

@@ -20,7 +20,7 @@ use transport::tls::error_text;
 use crate::config::Windows;
 use crate::endpoint::{Address, Endpoint};
 use crate::http_proxy::HttpProxy;
-use crate::observed::Observed;
+use crate::observed::{Greeting, Observed};
 use crate::ping_interval::PingInterval;
 
 /// Timeout of one attempt, including DNS lookup, handshakes and preface. Source: gRPC's connection backoff.
@@ -45,7 +45,7 @@ pub(crate) struct Connector {
 
 /// A new connection: its request sender, the future that drives it, and a receiver that resolves when the
 /// server's HTTP/2 preface arrives.
-pub(crate) type Connected = (http2::SendRequest<Body>, Connection, oneshot::Receiver<()>);
+pub(crate) type Connected = (http2::SendRequest<Body>, Connection, oneshot::Receiver<Greeting>);
 pub(crate) type Connection = http2::Connection<TokioIo<Observed>, Body, TokioExecutor>;
 
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}

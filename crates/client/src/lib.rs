@@ -43,7 +43,7 @@ mod watch;
 
 pub use call::{Client, Warning};
 pub use claim::Claim;
-pub use config::{Config, Windows};
+pub use config::{Config, ConnectionState, Windows};
 pub use endpoint::{Address, Endpoint};
 pub use error::{Error, code_name};
 pub use http_proxy::HttpProxy;

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::body::Body;
 
+use crate::config::{ConnectionState, OnConnection};
 use crate::connect::Connector;
 use crate::endpoint::Endpoint;
 
@@ -39,6 +40,7 @@ struct Shared {
     ready: ArcSwap<Vec<Connection>>,
     changed: watch::Sender<()>,
     last_error: Mutex<Option<String>>,
+    on_connection: Option<OnConnection>,
 }
 
 /// An established connection.
@@ -51,11 +53,12 @@ pub(crate) struct Connection {
 }
 
 impl Pool {
-    pub fn new(nodes: Vec<(Endpoint, Connector)>) -> Pool {
+    pub fn new(nodes: Vec<(Endpoint, Connector)>, on_connection: Option<OnConnection>) -> Pool {
         let shared = Shared {
             ready: ArcSwap::default(),
             changed: watch::Sender::new(()),
             last_error: Mutex::new(None),
+            on_connection,
         };
         Pool { nodes, shared: Arc::new(shared), next: AtomicUsize::new(0), tasks: OnceLock::new() }
     }
@@ -124,26 +127,34 @@ async fn keep_connected(node: usize, endpoint: Endpoint, connector: Connector, s
     let authority =
         Authority::try_from(endpoint.authority()).unwrap_or_else(|_| Authority::from_static("localhost"));
     let mut pause = RETRY_PAUSE_MIN;
+    shared.report(&endpoint, ConnectionState::Connecting);
     loop {
         match connector.connect(&endpoint).await {
             Ok((sender, mut connection, greeted)) => {
                 let failure = tokio::select! {
-                    greeting = greeted => greeting.err().map(|_| "unexpected bytes".to_owned()),
+                    // The greeting has the more precise error.
+                    biased;
+                    Ok(greeting) = greeted => greeting.err(),
                     ended = &mut connection => Some(ended.map_or_else(|error| cause(&error), |()| "EOF".into())),
                     () = tokio::time::sleep(GREETING_TIMEOUT) => Some("i/o timeout".into()),
                 };
                 let Some(failure) = failure else {
                     pause = RETRY_PAUSE_MIN;
                     let (scheme, authority) = (scheme.clone(), authority.clone());
+                    shared.report(&endpoint, ConnectionState::Connected);
                     shared.publish(Connection { node, sender, scheme, authority });
                     // The result is ignored, because requests in flight receive their own errors.
                     let _ended = connection.await;
                     shared.withdraw(node);
+                    shared.report(&endpoint, ConnectionState::Connecting);
                     continue;
                 };
-                shared.fail(format!("connection error: desc = \"error reading server preface: {failure}\""));
+                shared.fail(
+                    &endpoint,
+                    format!("connection error: desc = \"error reading server preface: {failure}\""),
+                );
             }
-            Err(error) => shared.fail(error),
+            Err(error) => shared.fail(&endpoint, error),
         }
         tokio::time::sleep(pause).await;
         pause = (pause * 3 / 2).min(RETRY_PAUSE_MAX);
@@ -174,7 +185,14 @@ impl Shared {
         self.changed.send_replace(());
     }
 
-    fn fail(&self, error: String) {
+    fn report(&self, endpoint: &Endpoint, state: ConnectionState) {
+        if let Some(listener) = &self.on_connection {
+            listener(endpoint, state);
+        }
+    }
+
+    fn fail(&self, endpoint: &Endpoint, error: String) {
+        self.report(endpoint, ConnectionState::Failed(error.clone()));
         *self.last_error.lock() = Some(error);
     }
 }
