@@ -20,6 +20,8 @@ pub struct Command {
     pub persistent_flags: &'static [Flag],
     pub args: Args,
     pub subcommands: &'static [&'static Command],
+    /// Subcommands and `--flags` that do not exist here, each with the command to use instead.
+    pub moved: &'static [(&'static str, &'static str)],
     pub run: Option<Run>,
     /// Only the root command's value is used.
     pub style: Style,
@@ -85,6 +87,7 @@ impl Command {
         persistent_flags: &[],
         args: Args::Any,
         subcommands: &[],
+        moved: &[],
         run: None,
         style: Style {
             help: HelpText::Full { footer: "" },

@@ -9,6 +9,7 @@ pub mod completion;
 pub mod exit;
 pub mod flags;
 pub mod help;
+pub mod hint;
 mod output;
 pub mod parse;
 
@@ -33,6 +34,9 @@ pub fn execute(root: &'static Command, words: &[Vec<u8>]) -> u8 {
         Err(failure) => {
             let text = failure.text(root.style.errors);
             print_diagnostic(text.strip_suffix('\n').unwrap_or(&text));
+            if let Some(replacement) = parse::replacement(root, words) {
+                hint::print(format!("use \"{replacement}\" instead"));
+            }
             return failure.exit_code();
         }
     };

@@ -71,13 +71,33 @@ pub fn parse(root: &'static Command, words: &[Vec<u8>]) -> Result<Parsed, Failur
     if flags.bool("help") {
         return Ok(Parsed::Help { path });
     }
-    let Some(run) = command.run else { return Ok(Parsed::Help { path }) };
+    let Some(run) = command.run else {
+        // Unlike in cobra, a moved subcommand fails. Otherwise a script would take the help for success.
+        let Some(name) = args.first().filter(|name| moved(command, name).is_some()) else {
+            return Ok(Parsed::Help { path });
+        };
+        let message = format!("unknown command {} for \"{}\"", quote(name), help::name(&path));
+        return Err(Failure::Command { message, root: root.name });
+    };
     check_args(&path, &args).map_err(usage_error)?;
     check_required(&flags).map_err(usage_error)?;
     if command.name == "help" {
         return help_on(root, &args);
     }
     Ok(Parsed::Run(Invocation { run, path, flags, args, args_before_dash }))
+}
+
+/// Returns the command to use instead, if `words` name an entry of [`Command::moved`].
+pub(crate) fn replacement(root: &'static Command, words: &[Vec<u8>]) -> Option<&'static str> {
+    let (path, rest) = find(vec![root], words.to_vec());
+    let positionals = positionals(&path, &rest);
+    let flags = rest.iter().filter(|word| word.starts_with(b"--"));
+    positionals.first().into_iter().chain(flags).find_map(|word| moved(path[path.len() - 1], word))
+}
+
+fn moved(command: &Command, word: &[u8]) -> Option<&'static str> {
+    let name = word.split(|&byte| byte == b'=').next()?;
+    command.moved.iter().find(|(old, _)| old.as_bytes() == name).map(|(_, new)| *new)
 }
 
 /// Returns all flags that the last command of `path` accepts.

@@ -7,6 +7,7 @@ use client::{Client, Config, Endpoint, HttpProxy, Tls, Warning};
 use cobra::{Exit, Flags, Invocation, exit, print_diagnostic};
 use tokio::time::Instant;
 
+use crate::hints::connections;
 use crate::output::Format;
 use crate::{credentials, discovery, environment, log};
 
@@ -51,6 +52,7 @@ impl Session {
         set_limits(&mut config, flags)?;
         (config.user, config.token) = (user, token);
         config.on_warning = Some(Arc::new(warn));
+        config.on_connection = Some(Arc::new(connections::record));
         Ok(Session {
             config,
             endpoints,
@@ -60,9 +62,10 @@ impl Session {
         })
     }
 
-    /// Returns a client for all endpoints, logged in if a user is configured.
+    /// Returns a client for all endpoints, logged in if a user is configured. Its calls have no deadline, so
+    /// outages are reported while they last.
     pub async fn client(&self) -> Result<Client, Exit> {
-        self.client_to(&self.endpoints).await
+        Ok(self.reporting_outages(self.client_to(&self.endpoints).await?))
     }
 
     /// Returns a client for the given endpoints.
@@ -78,7 +81,14 @@ impl Session {
         user: Option<(String, String)>,
     ) -> Result<Client, Exit> {
         let config = Config { tls, user, token: None, ..self.config.clone() };
-        connect(config, &[endpoint.to_owned()]).await
+        Ok(self.reporting_outages(connect(config, &[endpoint.to_owned()]).await?))
+    }
+
+    fn reporting_outages(&self, client: Client) -> Client {
+        if self.format.is_for_people() {
+            tokio::spawn(connections::report_outages(client.endpoints().map(Endpoint::to_string).collect()));
+        }
+        client
     }
 
     /// Returns the deadline of a command that starts now.
@@ -88,7 +98,7 @@ impl Session {
 
     /// Returns a client whose calls share one `--command-timeout`.
     pub async fn timed_client(&self) -> Result<Client, Exit> {
-        let client = self.client().await?;
+        let client = self.client_to(&self.endpoints).await?;
         Ok(client.with_deadline(self.deadline()))
     }
 

@@ -8,6 +8,8 @@ use cobra::{Exit, Flag, Flags, Outcome, exit};
 use crate::log;
 
 const PREFIX: &str = "ETCDCTL_";
+/// Selected the API version up to etcdctl 3.5. Many guides still set it to 3.
+const API: &str = "ETCDCTL_API";
 
 /// Returns the name of a flag's environment variable.
 pub fn variable(flag: &str) -> String {
@@ -25,7 +27,7 @@ pub fn apply(flags: &mut Flags, variables: &[(OsString, OsString)], known: &[&st
         match inherited.iter().find(|(flag, _)| variable(flag) == text) {
             Some((_, true)) => return Err(conflict(text)),
             Some((flag, false)) if !value.is_empty() => set(flags, flag, value.as_bytes()),
-            None if known.contains(&text) => {}
+            None if known.contains(&text) || (text == API && value == "3") => {}
             Some(_) | None => warn_of(name, value),
         }
     }
@@ -60,7 +62,10 @@ fn conflict(variable: &str) -> Exit {
 fn warn_of(name: &OsString, value: &OsString) {
     let name = name.to_string_lossy();
     let both = format!("{name}={}", transport::redact::value(&name, &value.to_string_lossy()));
-    let fields = [("environment-variable", both)];
+    let mut fields = vec![("environment-variable", both)];
+    if name == API {
+        fields.push(("hint", format!("only the v3 API exists, and this command uses it: unset {API}")));
+    }
     log::line("warn", None, "environment.rs", "unrecognized environment variable", &fields);
 }
 

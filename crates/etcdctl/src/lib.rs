@@ -9,6 +9,7 @@ pub mod connection;
 mod credentials;
 mod discovery;
 pub mod environment;
+mod hints;
 mod interrupt;
 pub mod log;
 pub mod output;
@@ -28,5 +29,5 @@ fn wait(command: impl Future<Output = Outcome>) -> Outcome {
     let outcome = runtime.block_on(command);
     // Do not wait for threads that are still blocked reading stdin.
     runtime.shutdown_background();
-    outcome
+    outcome.map_err(hints::explain)
 }

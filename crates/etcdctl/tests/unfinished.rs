@@ -45,6 +45,14 @@ fn physical_compaction_continues() {
 }
 
 #[test]
+fn the_hint_distinguishes_a_silent_port_from_a_silent_member() {
+    let stderr = time_out(b"", "get a");
+    assert!(stderr.contains("no response to the connection attempt"), "{stderr}");
+    let stderr = time_out(SETTINGS, "get a");
+    assert!(stderr.contains("connected, but the request did not finish"), "{stderr}");
+}
+
+#[test]
 fn a_request_that_was_never_sent_gets_no_note() {
     for command in ["defrag", "compaction 5 --physical"] {
         // A silent port, a port with another protocol, and a member that does not answer the login.

@@ -7,6 +7,7 @@
 pub mod commands;
 pub mod defrag;
 pub mod hashkv;
+mod hints;
 mod log;
 pub mod migrate;
 mod open;

@@ -8,7 +8,7 @@ use golang::duration;
 use super::endpoint::{CLUSTER, chosen};
 use super::group;
 use crate::connection::Session;
-use crate::{unfinished, wait};
+use crate::{hints, unfinished, wait};
 
 pub static DEFRAG: Command = Command {
     name: "defrag",
@@ -16,6 +16,7 @@ pub static DEFRAG: Command = Command {
     short: "Defragments the storage of the etcd members with given endpoints",
     group: Some(group::MAINTENANCE),
     persistent_flags: &[CLUSTER],
+    moved: &[("--data-dir", "etcdutl defrag --data-dir DIR")],
     run: Some(|invocation| wait(run(invocation))),
     ..Command::EMPTY
 };
@@ -36,9 +37,8 @@ async fn run(mut invocation: Invocation) -> Outcome {
             Err(error) => {
                 failed = true;
                 unfinished::explain_defrag(&error, &endpoint);
-                print_diagnostic(format!(
-                    "Failed to defragment etcd member[{endpoint}]. took {took}. ({error})"
-                ));
+                let message = format!("Failed to defragment etcd member[{endpoint}]. took {took}. ({error})");
+                print_diagnostic(hints::explain_at(&endpoint, &message));
             }
         }
     }

@@ -1,5 +1,6 @@
 //! `endpoint`: shows the health, status or hash of each endpoint.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use cobra::{Command, Exit, Flag, Invocation, Outcome, exit, print_diagnostic};
@@ -8,9 +9,9 @@ use tokio::task::JoinSet;
 
 use super::group;
 use crate::connection::Session;
+use crate::output::Answer;
 use crate::output::answer::Health;
-use crate::output::{Answer, Format};
-use crate::wait;
+use crate::{hints, wait};
 
 pub const CLUSTER: Flag = Flag::bool("cluster", "use all endpoints from the cluster member list");
 
@@ -82,9 +83,16 @@ async fn health(mut invocation: Invocation) -> Outcome {
     }
     session.format.print(&Answer::EndpointHealth(&all))?;
     match all.iter().any(|health| !health.error.is_empty()) {
-        true => Err(Exit::error("unhealthy cluster")),
+        true => Err(Exit::error("unhealthy cluster").with_hint(health_hint(&all))),
         false => Ok(()),
     }
+}
+
+/// Joins the distinct hints for the unhealthy endpoints.
+fn health_hint(all: &[Health]) -> Option<String> {
+    let hints: BTreeSet<String> =
+        all.iter().filter_map(|health| hints::for_error(&health.error, Some(&health.endpoint))).collect();
+    hints.into_iter().reduce(|all, next| format!("{all}; {next}"))
 }
 
 /// Checks that a linearizable read, which needs a quorum, succeeds and that no alarm is active.
@@ -135,13 +143,13 @@ async fn status(mut invocation: Invocation) -> Outcome {
             Ok(response) => all.push((endpoint, response)),
             Err(error) => {
                 failed = true;
-                print_diagnostic(format!("Failed to get the status of endpoint {endpoint} ({error})"));
+                let message = format!("Failed to get the status of endpoint {endpoint} ({error})");
+                print_diagnostic(hints::explain_at(&endpoint, &message));
             }
         }
     }
     session.format.print(&Answer::EndpointStatus(&all))?;
-    // The other formats are for programs, which may read stderr together with stdout.
-    if matches!(session.format, Format::Simple { .. } | Format::Table) {
+    if session.format.is_for_people() {
         for (endpoint, response) in &all {
             for condition in &response.conditions {
                 print_diagnostic(format!("Condition of {endpoint}: {condition}"));

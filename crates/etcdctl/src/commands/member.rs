@@ -1,6 +1,6 @@
 //! `member`: lists and changes the cluster's members.
 
-use cobra::{Command, Exit, Flag, Invocation, Outcome, print};
+use cobra::{Command, Exit, Flag, Invocation, Outcome, hint, print};
 use golang::number;
 use golang::quote::quote;
 use golang::url::Url;
@@ -97,6 +97,15 @@ async fn add(mut invocation: Invocation) -> Outcome {
     session.format.print(&Answer::MemberAdd(&response))?;
     if session.format.is_simple() {
         print(start_variables(&name, &urls, &response).as_bytes());
+    }
+    let voters = response.members.iter().filter(|member| !member.is_learner).count();
+    if !is_learner && voters == 2 && session.format.is_for_people() {
+        hint::print(format!(
+            "the cluster now needs 2 of 2 members, so writes stop until {name} has started at {}. If it cannot \
+             start there, restart the existing member once with --force-new-cluster. \"etcdctl member add \
+             --learner\" avoids this pause.",
+            urls.join(",")
+        ));
     }
     Ok(())
 }

@@ -56,6 +56,13 @@ pub static ROOT: Command = Command {
         errors: Errors::Once,
         groups: group::ALL,
     },
+    moved: &[
+        ("backup", "etcdctl snapshot save FILE"),
+        ("cluster-health", "etcdctl endpoint health --cluster"),
+        ("ls", "etcdctl get --prefix --keys-only PREFIX"),
+        ("rm", "etcdctl del KEY"),
+        ("set", "etcdctl put KEY VALUE"),
+    ],
     // "Did you mean" suggestions use this order; help sorts by name.
     subcommands: &[
         &get::GET,

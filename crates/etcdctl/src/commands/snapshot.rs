@@ -51,6 +51,10 @@ pub static SNAPSHOT: Command = Command {
     example: EXAMPLE,
     group: Some(group::MAINTENANCE),
     subcommands: &[&SAVE],
+    moved: &[
+        ("restore", "etcdutl snapshot restore FILE --data-dir DIR"),
+        ("status", "etcdutl snapshot status FILE"),
+    ],
     ..Command::EMPTY
 };
 

@@ -42,6 +42,12 @@ impl Format {
         matches!(self, Format::Simple { .. })
     }
 
+    /// Returns whether remarks may accompany a result. The other formats are for programs, which may read
+    /// stderr together with stdout.
+    pub fn is_for_people(self) -> bool {
+        matches!(self, Format::Simple { .. } | Format::Table)
+    }
+
     pub fn print(self, answer: &Answer<'_>) -> Outcome {
         let bytes = self.render(answer)?;
         print(&bytes);

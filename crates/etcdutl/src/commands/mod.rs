@@ -57,6 +57,13 @@ fn format(flags: &Flags) -> Result<Format, Exit> {
     Format::parse(&flags.text("write-out"))
 }
 
+/// Prints hints after a successful command. Skips formats for programs, which may read stderr together with stdout.
+fn print_hints(flags: &Flags, hints: impl IntoIterator<Item = String>) {
+    if matches!(format(flags), Ok(Format::Simple | Format::Table)) {
+        hints.into_iter().for_each(cobra::hint::print);
+    }
+}
+
 fn lock_wait(flags: &Flags) -> LockWait {
     LockWait::from_flag(flags.duration("timeout"))
 }

@@ -12,7 +12,8 @@ use golang::number::human_bytes;
 use golang::system_error;
 use golang::url::{Url, parse_named};
 
-use super::{format, is_pipe, lock_wait, must_exist, path};
+use super::{format, is_pipe, lock_wait, must_exist, path, print_hints};
+use crate::hints;
 use crate::output::{Answer, Shown};
 use crate::restore::{self, Hash, Restore, RevisionBump};
 use crate::status::{self, Status};
@@ -22,6 +23,7 @@ pub static SNAPSHOT: Command = Command {
     usage: "snapshot <subcommand>",
     short: "Manages etcd node snapshots",
     subcommands: &[&RESTORE, &STATUS],
+    moved: &[("save", "etcdctl snapshot save FILE")],
     ..Command::EMPTY
 };
 
@@ -82,8 +84,11 @@ fn status(invocation: Invocation) -> Outcome {
     let file = path(file);
     must_exist(&file).map_err(Exit::error)?;
     let format = format(&invocation.flags)?;
-    let status = status::status(&file, lock_wait(&invocation.flags))?;
-    format.print(&answer(&status))
+    let status = status::status(&file, lock_wait(&invocation.flags))
+        .map_err(|error| Exit::error(error).with_hint(hints::for_file(&file)))?;
+    format.print(&answer(&status))?;
+    print_hints(&invocation.flags, hints::for_checksum(&file));
+    Ok(())
 }
 
 fn answer(status: &Status) -> Answer {
@@ -110,7 +115,9 @@ fn restore(invocation: Invocation) -> Outcome {
     let bump = match (flags.uint("bump-revision"), flags.bool("mark-compacted")) {
         (0, false) => None,
         (0, true) | (_, false) => {
-            return Err(Exit::bad_args("--mark-compacted required if --revision-bump > 0"));
+            // Compat: etcd's text has the flag's name wrong.
+            let exit = Exit::bad_args("--mark-compacted required if --revision-bump > 0");
+            return Err(exit.with_hint(Some(format!("pass both flags or neither: {}", hints::BUMP_FLAGS))));
         }
         (amount, true) => Some(RevisionBump { amount }),
     };
@@ -139,10 +146,14 @@ fn restore(invocation: Invocation) -> Outcome {
     };
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let options = wal::Options::default();
-    match is_pipe(&restore.snapshot) {
-        true => Ok(restore::restore_from_pipe(&disk, options, &restore, open_pipe(&restore.snapshot)?)?),
-        false => Ok(restore::restore(&disk, options, &restore)?),
-    }
+    let outcome = match is_pipe(&restore.snapshot) {
+        true => restore::restore_from_pipe(&disk, options, &restore, open_pipe(&restore.snapshot)?),
+        false => restore::restore(&disk, options, &restore),
+    };
+    let contents =
+        outcome.map_err(|error| Exit::error(&error).with_hint(hints::for_error(&error, &restore)))?;
+    print_hints(flags, hints::after_restore(&contents, &restore, flags.changed("initial-cluster")));
+    Ok(())
 }
 
 fn open_pipe(path: &Path) -> Result<Box<dyn Read>, Exit> {

@@ -10,10 +10,10 @@ use super::{Hash, Restore, RestoreError};
 use crate::progress::Progress;
 
 /// The size of the SHA-256 checksum that follows a snapshot's last page.
-const HASH_BYTES: u64 = 32;
+pub(crate) const HASH_BYTES: u64 = 32;
 /// Page sizes are multiples of this, so a remainder of `HASH_BYTES` indicates a checksum. Source: etcd
 /// `hasChecksum`.
-const SECTOR_BYTES: u64 = 512;
+pub(crate) const SECTOR_BYTES: u64 = 512;
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// Copies the database of a snapshot file to `target`.

@@ -8,10 +8,10 @@ use std::path::Path;
 use bolt::{Db, Finding, Layout, Options, ReadTx};
 use disk::{Disk, OpenMode};
 use membership::{Cluster, ClusterId, Member, MemberChange};
-use mvcc::{Revision, RevisionPair, compact_revision_to_bytes};
+use mvcc::{Record, Revision, RevisionPair, compact_revision_to_bytes};
 use storage::{Applied, Bucket, Buckets, CONSISTENT_INDEX, SCHEDULED_COMPACT, TERM, Write};
 
-use super::{Restore, RestoreError, RevisionBump};
+use super::{Contents, Restore, RestoreError, RevisionBump};
 use crate::log::{self, Level, Value};
 use crate::progress::Progress;
 use crate::status;
@@ -29,7 +29,7 @@ pub(super) fn rewrite_for_cluster(
     members: &[Member],
     cluster_id: ClusterId,
     applied: Applied,
-) -> Result<(), RestoreError> {
+) -> Result<Contents, RestoreError> {
     let file = disk.open(path, OpenMode::ReadWrite).map_err(RestoreError::io("open", path))?;
     let size = file.len().map_err(RestoreError::io("stat", path))?;
     if size == 0 {
@@ -41,7 +41,7 @@ pub(super) fn rewrite_for_cluster(
         asked => Options { reserve_bytes: asked.max(size.saturating_add(HEADROOM_BYTES)), ..defaults },
     };
     let db = Db::open(file, options)?;
-    let latest = latest_revision(&check(&db)?)?;
+    let (latest, contents) = survey(&check(&db)?)?;
 
     let mut tx = db.begin_write()?;
     log::line(Level::Info, CALLER, "Trimming membership information from the backend...", &[]);
@@ -71,7 +71,8 @@ pub(super) fn rewrite_for_cluster(
     buckets.apply(&mut tx, &Write::meta(CONSISTENT_INDEX, applied.index.0.to_be_bytes().to_vec()))?;
     buckets.apply(&mut tx, &Write::meta(TERM, applied.term.0.to_be_bytes().to_vec()))?;
     tx.commit()?;
-    Ok(db.close()?)
+    db.close()?;
+    Ok(contents)
 }
 
 /// Checks for damage that predates the snapshot, which the checksum cannot detect. Leaked pages are
@@ -83,18 +84,27 @@ fn check(db: &Db) -> Result<ReadTx, RestoreError> {
     if findings.is_empty() { Ok(tx) } else { Err(RestoreError::Damaged(findings)) }
 }
 
-/// Returns the store's current revision. Decodes every record, so that a malformed one fails the restore
-/// instead of the member's start.
-fn latest_revision(tx: &ReadTx) -> Result<Revision, RestoreError> {
+/// Returns the store's current revision and contents. Decodes every record, so that a malformed one fails the
+/// restore instead of the member's start.
+fn survey(tx: &ReadTx) -> Result<(Revision, Contents), RestoreError> {
     let Some(keys) = tx.bucket(Bucket::Key.name())? else { return Err(RestoreError::NoKeys) };
+    let mut is_kubernetes = false;
     let compactions = storage::compactions(tx)?;
     let mut latest = compactions.scheduled.max(compactions.finished).unwrap_or_default();
     let mut scan = keys.scan(b"")?;
     while let Some(pair) = scan.next_entry()? {
-        let (key, _) = status::record(pair.key(), pair.value()).map_err(RestoreError::Record)?;
+        let (key, record) = status::record(pair.key(), pair.value()).map_err(RestoreError::Record)?;
         latest = latest.max(key.revision.main);
+        is_kubernetes = is_kubernetes || is_from_kubernetes(&record);
     }
-    Ok(latest)
+    let members = storage::pairs(tx, Bucket::Members)?.len();
+    let has_alarm = !storage::pairs(tx, Bucket::Alarm)?.is_empty();
+    Ok((latest, Contents { members, has_alarm, is_kubernetes }))
+}
+
+/// Recognises the apiserver's default key prefix and, for other prefixes, the magic number of its encoding.
+fn is_from_kubernetes(record: &Record<'_>) -> bool {
+    record.key.starts_with(b"/registry/") || record.value.starts_with(b"k8s\0")
 }
 
 /// Returns the bumped revision. Fails unless at least one higher revision remains for writes.

@@ -22,6 +22,7 @@ use membership::{ClusterId, initial_members, own_member};
 use raft::{Index, Term};
 use storage::Applied;
 
+pub(crate) use copy::{HASH_BYTES, SECTOR_BYTES};
 pub use error::RestoreError;
 
 use crate::log::{self, Level, Value};
@@ -60,12 +61,21 @@ pub struct RevisionBump {
     pub amount: u64,
 }
 
+/// The properties of a restored snapshot that may need the operator's attention.
+#[derive(Clone, Copy, Debug)]
+pub struct Contents {
+    /// The size of the cluster that the snapshot was taken from.
+    pub members: usize,
+    pub has_alarm: bool,
+    pub is_kubernetes: bool,
+}
+
 /// Restores from a snapshot file on `disk`.
 pub fn restore(
     disk: &Arc<dyn Disk>,
     log_options: wal::Options,
     restore: &Restore,
-) -> Result<(), RestoreError> {
+) -> Result<Contents, RestoreError> {
     restore_with(disk, log_options, restore, |target| copy::from_file(&**disk, restore, target))
 }
 
@@ -75,7 +85,7 @@ pub fn restore_from_pipe(
     log_options: wal::Options,
     restore: &Restore,
     pipe: impl Read,
-) -> Result<(), RestoreError> {
+) -> Result<Contents, RestoreError> {
     restore_with(disk, log_options, restore, |target| copy::from_pipe(&**disk, restore, pipe, target))
 }
 
@@ -85,7 +95,7 @@ fn restore_with(
     log_options: wal::Options,
     restore: &Restore,
     copy_to: impl FnOnce(&Path) -> Result<(), RestoreError>,
-) -> Result<(), RestoreError> {
+) -> Result<Contents, RestoreError> {
     let members = initial_members(&restore.initial_cluster, &restore.initial_cluster_token);
     let members = members.map_err(RestoreError::InitialCluster)?;
     let me = own_member(&members, &restore.name, &restore.initial_advertise_peer_urls, compare_urls)
@@ -97,11 +107,12 @@ fn restore_with(
     let building = Building::begin(disk.clone(), &restore.data_dir, &restore.wal_dir)?;
     let applied = Applied { index: Index(members.len() as u64), term: Term(1) };
     copy_to(&building.db_path())?;
-    database::rewrite_for_cluster(&**disk, &building.db_path(), restore, &members, cluster_id, applied)?;
+    let contents =
+        database::rewrite_for_cluster(&**disk, &building.db_path(), restore, &members, cluster_id, applied)?;
     first_log::write(disk, log_options, &building, me, cluster_id, &members, applied)?;
     building.finish()?;
     log_restore("restored snapshot", restore);
-    Ok(())
+    Ok(contents)
 }
 
 fn log_restore(message: &str, restore: &Restore) {

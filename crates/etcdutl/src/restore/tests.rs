@@ -83,7 +83,7 @@ fn of_three(name: &str) -> Restore {
 
 fn run(disk: &MemDisk, params: &Restore) -> Result<(), RestoreError> {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    restore(&disk, LOG, params)
+    restore(&disk, LOG, params).map(drop)
 }
 
 /// The contents of a restored data directory.
