@@ -10,11 +10,12 @@
 //! |
 //! | etcdutl | `testing/interop/etcdutl` | etcdutl on the files of both servers; starts from its output |
 //! | terminal | `testing/interop/terminal` | every command of our tools on a pseudo-terminal, compared with its piped output |
-//! | shells | `src/shells` | our tools in real shells: completion in bash, zsh and fish, and snapshots through pipes |
+//! | shells | `src/shells` | our tools in real shells: completion in bash, zsh and fish, snapshots through pipes, and the hints after mistakes |
 //!
 //! All runs use the same history and addresses, so cluster ids, member ids, revisions and terms are equal
 //! too. Durations and time-based ids are masked, and a case can request further masks.
 
+mod additions;
 mod case;
 mod cluster;
 mod end;

@@ -12,9 +12,9 @@ use rustix::process::Signal;
 
 use crate::case::Case;
 use crate::end::{End, Method, Trigger, send};
-use crate::mask;
 use crate::pty::{self, Pty};
 use crate::transcript::Transcript;
+use crate::{additions, mask};
 
 /// An invocation that takes longer is considered hung.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -111,8 +111,16 @@ impl Runner {
             let code = if case.fails && raw.code != 0 { FAILED } else { raw.code };
             return Ok(Transcript { stdout: String::new(), stderr: String::new(), code });
         }
-        let stdout = self.mask(case, &text(&raw.stdout));
-        let stderr = self.mask(case, &(self.logs)(&text(&raw.stderr)));
+        let (mut stdout, mut stderr) = (text(&raw.stdout), text(&raw.stderr));
+        if case.words.windows(2).any(|pair| pair == ["endpoint", "status"]) {
+            stdout = additions::without_condition_fields(&stdout);
+            stderr = additions::without_condition_lines(&stderr);
+        }
+        if raw.code != 0 {
+            stderr = additions::without_hints(&stderr);
+        }
+        let stdout = self.mask(case, &stdout);
+        let stderr = self.mask(case, &(self.logs)(&stderr));
         let code = if case.mask_verdict && raw.code == FAILED { 0 } else { raw.code };
         Ok(Transcript { stdout, stderr, code })
     }

@@ -1,6 +1,8 @@
 //! Our tools as people use them from a shell. Needs bash, zsh, fish, gzip and setsid.
 
+mod certificates;
 mod completion;
+mod mistakes;
 mod pipelines;
 
 use std::io;
@@ -16,6 +18,7 @@ use crate::transcript::Tally;
 pub fn run(options: &Options) -> Result<Tally, String> {
     let mut total = completion::check(options).map_err(|error| format!("completion: {error}"))?;
     total += pipelines::check(options).map_err(|error| format!("pipelines: {error}"))?;
+    total += mistakes::check(options).map_err(|error| format!("mistakes: {error}"))?;
     Ok(total)
 }
 

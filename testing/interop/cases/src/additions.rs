@@ -1,0 +1,42 @@
+//! Removes Kelson's additions from the tools' output, so that the rest can be compared with etcd's exactly.
+//! `shells::mistakes` checks the hints themselves.
+
+use serde_json::{Deserializer, Value};
+
+/// Removes the hints from the stderr of a failed command.
+pub fn without_hints(stderr: &str) -> String {
+    let lines = stderr.split_inclusive('\n').filter(|line| !line.starts_with("Hint: "));
+    lines
+        .map(|line| line.split_once("; hint: ").map_or(line.to_owned(), |(error, _)| format!("{error}\n")))
+        .collect()
+}
+
+/// Removes the conditions from the stderr of `endpoint status`. A slow disk can appear at any time.
+pub fn without_condition_lines(stderr: &str) -> String {
+    stderr.split_inclusive('\n').filter(|line| !line.starts_with("Condition of ")).collect()
+}
+
+/// Removes the conditions from the stdout of `endpoint status -w json`, and keeps all other bytes.
+pub fn without_condition_fields(stdout: &str) -> String {
+    let Some((before, rest)) = stdout.split_once(",\"Conditions\":") else { return stdout.to_owned() };
+    let mut values = Deserializer::from_str(rest).into_iter::<Value>();
+    match values.next() {
+        Some(Ok(Value::Array(_))) => {
+            before.to_owned() + &without_condition_fields(&rest[values.byte_offset()..])
+        }
+        _ => stdout.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_additions_are_removed() {
+        assert_eq!(without_hints("a Hint: b\nError: c; d; hint: e\nHint: f\n"), "a Hint: b\nError: c; d\n");
+        assert_eq!(without_condition_lines("Failed\nCondition of a:1: slow disk\n"), "Failed\n");
+        let json = r#"[{"b":1,"Conditions":[{"help":"]}"}],"a": 2},{"b":3,"Conditions":[]}]"#;
+        assert_eq!(without_condition_fields(json), r#"[{"b":1,"a": 2},{"b":3}]"#);
+    }
+}
