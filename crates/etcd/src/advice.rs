@@ -14,7 +14,8 @@ const BY_TEXT: &[(&[&str], &str)] = &[
     (
         &["input/output error", "read-only file system"],
         "the disk has failed or is mounted read-only: see dmesg, repair it, and start again. If it is lost: etcdctl \
-         member remove, etcdctl member add, then start on a new disk with --initial-cluster-state existing",
+         member remove, etcdctl member add, then start on a new disk with the printed values. Without a healthy \
+         majority of other members: etcdutl snapshot restore",
     ),
     (
         &["address already in use"],
@@ -65,6 +66,18 @@ const BY_TEXT: &[(&[&str], &str)] = &[
         "the key file belongs to another certificate: compare openssl x509 -noout -pubkey -in CERT with openssl pkey \
          -pubout -in KEY, and install the matching pair",
     ),
+    (
+        &["must be provided for client url", "keyfile and certfile"],
+        "an https URL needs a certificate and a key: --cert-file and --key-file, or --peer-cert-file and \
+         --peer-key-file. A configuration file calls them cert-file and key-file, inside client-transport-security \
+         or peer-transport-security; look above for ignored keys",
+    ),
+    (
+        &["there is no write-ahead log in"],
+        "delete nothing yet: check that --wal-dir is the same as before, and that its disk is mounted (findmnt). If \
+         the log is lost: etcdctl member remove, etcdctl member add, then start with an empty data directory and \
+         the printed values. Without a healthy majority of other members: etcdutl snapshot restore",
+    ),
 ];
 
 /// Returns the advice for an error that is known only by its text.
@@ -91,4 +104,30 @@ pub fn for_boot(error: &BootError, config: &Config) -> Option<String> {
             config.steps_to_replace("ID")
         )),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use rustix::io::Errno;
+
+    use super::*;
+
+    /// `testing/outages` causes the other errors on real members.
+    #[test]
+    fn errors_that_depend_on_the_machine_have_advice() {
+        let system = |action: &str, errno: Errno| format!("{action}: {}", io::Error::from(errno));
+        for (error, expected) in [
+            (system("open data", Errno::ROFS), "dmesg"),
+            (system("open data", Errno::ACCESS), "chown -R"),
+            (system("open data", Errno::MFILE), "ulimit -n"),
+            (system("bind", Errno::ACCESS), "a port above 1023"),
+            ("bind: cannot assign requested address".to_owned(), "ip address"),
+            ("incompatible with current running cluster".to_owned(), "etcdctl endpoint status"),
+        ] {
+            assert!(for_text(&error).is_some_and(|help| help.contains(expected)), "{error}");
+        }
+        assert_eq!(for_text("another error"), None);
+    }
 }

@@ -229,7 +229,13 @@ fn ended_early(served: Result<io::Result<()>, JoinError>) -> ! {
 /// Handles a stop that no signal caused. Exits if the member failed.
 fn on_stop(reason: Option<StopReason>) -> End {
     match reason {
-        Some(StopReason::Failed(error)) => logging::fatal("etcd server failed", &[("error", error.into())]),
+        Some(StopReason::Failed(error)) => {
+            let parts = error.splitn(2, StopReason::HELP_SEPARATOR).map(Into::into);
+            logging::fatal(
+                "etcd server failed",
+                &["error", "help"].into_iter().zip(parts).collect::<Vec<_>>(),
+            )
+        }
         Some(StopReason::Removed | StopReason::Asked) | None => End::Removed,
     }
 }

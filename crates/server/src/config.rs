@@ -101,7 +101,7 @@ impl Config {
         let dirs = std::iter::once(&self.data_dir).chain(&self.wal_dir);
         format!(
             "empty the data directory ({}), run etcdctl member add {} --peer-urls={}, then start with \
-             --initial-cluster-state existing",
+             --initial-cluster-state existing and the --initial-cluster that it prints",
             dirs.map(|dir| dir.display().to_string()).collect::<Vec<_>>().join(" and "),
             self.name,
             self.initial_advertise_peer_urls.join(",")

@@ -1,25 +1,49 @@
-//! Thins out the warnings that a peer causes by retrying, often ten times a second. They would push the line that
-//! names the cause out of sight.
+//! Thins out the warnings that peers and clients cause by retrying, often ten times a second. They would push the
+//! line that names the cause out of sight.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use super::Level;
 use super::line::Record;
 
 /// Each of these is logged once per [`PAUSE`] for each peer and error.
-const MESSAGES: [&str; 9] = [
+const MESSAGES: [&str; 10] = [
     "failed to find remote peer in cluster",
     "failed to reach the peer URL; its version is not known",
     "failed version compatibility check",
     "ignored streaming request; ID mismatch",
     "prober found high clock drift",
+    "prober found high latency",
     "rejected connection on peer endpoint",
     "rejected stream from remote peer because it was removed",
     "request cluster ID mismatch",
     "failed to open a stream of a peer",
 ];
+/// These are thinned out in the same way, but only while one of [`CAUSES`] holds and explains them.
+const SYMPTOMS: &[&str] = &[
+    "/health error",
+    "Health check error",
+    "a linearizable read failed",
+    "apply request took too long",
+    "failed to apply request",
+    "failed to publish local member to cluster through raft",
+    "failed to revoke lease",
+    "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk",
+    "message exceeded backend quota; raising alarm",
+    "rejected connection on client endpoint",
+    "request stats",
+    "serving /health false due to an alarm",
+    "serving /health false; Range fails",
+    "serving /health false; no leader",
+    "slow fdatasync",
+    "timed out waiting for read index response (local node might have slow network)",
+    "waiting for ReadIndex response took too long, retrying",
+];
+/// The messages of the conditions under which requests fail or are slow.
+const CAUSES: [&str; 4] = ["certificate has expired", "no leader", "read-only", "slow disk"];
 const PAUSE: Duration = Duration::from_secs(30);
 
 /// Limit on the remembered warnings. Further ones are not thinned out here, only sampled.
@@ -29,12 +53,15 @@ const KEY_CHARS_MAX: usize = 512;
 #[derive(Default)]
 pub struct Retries {
     last_logged: Mutex<HashMap<String, Instant>>,
+    /// When each of [`CAUSES`] was last logged, unless it has been resolved since.
+    causes: Mutex<[Option<Instant>; CAUSES.len()]>,
 }
 
 impl Retries {
     /// Returns whether to log the record.
     pub fn admits(&self, record: &Record<'_>, now: Instant) -> bool {
-        if !MESSAGES.contains(&record.message) {
+        self.track_cause(record.message, now);
+        if !MESSAGES.contains(&record.message) && !self.is_explained(record, now) {
             return true;
         }
         let mut last_logged = self.last_logged.lock();
@@ -45,6 +72,21 @@ impl Retries {
             last_logged.insert(key, now);
         }
         is_new
+    }
+
+    fn track_cause(&self, message: &str, now: Instant) {
+        let resolved = message.strip_prefix("resolved: ");
+        if let Some(cause) = CAUSES.iter().position(|cause| *cause == resolved.unwrap_or(message)) {
+            self.causes.lock()[cause] = resolved.is_none().then_some(now);
+        }
+    }
+
+    /// Returns whether the record is a symptom of a condition. A cause expires unless it is repeated, because the log
+    /// level may hide its end.
+    fn is_explained(&self, record: &Record<'_>, now: Instant) -> bool {
+        record.level >= Level::Warn
+            && SYMPTOMS.contains(&record.message)
+            && self.causes.lock().iter().flatten().any(|logged| now < *logged + 2 * PAUSE)
     }
 }
 
@@ -67,8 +109,28 @@ fn key(record: &Record<'_>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::logging::Level;
     use crate::logging::line::Caller;
+
+    #[test]
+    fn symptoms_are_thinned_out_only_while_their_cause_holds() {
+        let (retries, start) = (Retries::default(), Instant::now());
+        let logged_of_three = |secs, message| {
+            let caller = Caller { file: file!(), line: line!() };
+            let record = Record { level: Level::Warn, logger: None, caller, message, fields: &[] };
+            (0..3).filter(|_| retries.admits(&record, start + Duration::from_secs(secs))).count()
+        };
+        for (secs, event, symptoms) in [
+            (0, "certificate expires soon", 3),
+            (1, "no leader", 1),
+            (2, "resolved: slow disk", 0),
+            (3, "resolved: no leader", 3),
+            (40, "read-only", 1),
+            (100, "another line", 3),
+        ] {
+            assert_eq!(logged_of_three(secs, event), 3);
+            assert_eq!(logged_of_three(secs, "request stats"), symptoms, "after {event}");
+        }
+    }
 
     #[test]
     fn a_retry_is_logged_again_after_30_seconds_or_with_another_peer_or_error() {

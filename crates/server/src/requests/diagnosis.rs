@@ -105,10 +105,16 @@ impl Server {
         if history.had_other_members || !self.is_leader() {
             return None;
         }
-        let help = "the members of --initial-cluster do not share this data. After a restore: stop them all, and run \
-                    etcdutl snapshot restore on each with its --name, --initial-advertise-peer-urls and the full \
-                    --initial-cluster. To keep this member's data: etcdctl member add for each of the others, with \
-                    empty data directories. If one member is intended, name only it in --initial-cluster";
+        // A restore without flags records the default peer URL, at which no added member could reach this one.
+        let help = format!(
+            "the members of --initial-cluster do not share this data. To return to a snapshot: stop them all, move \
+             their data directories away, and run etcdutl snapshot restore on each with its --data-dir, --name, \
+             --initial-advertise-peer-urls and the full --initial-cluster. To keep only this member's data: \
+             etcdctl member update {} --peer-urls={}, then etcdctl member add and start the others one at a time, \
+             with empty data directories. If one member is intended, name only it in --initial-cluster",
+            self.member_id(),
+            self.config().initial_advertise_peer_urls.join(",")
+        );
         let condition = Condition::new(ConditionKind::ClusterOfOne, "cluster of one among several", help)
             .with("initial-cluster", named.clone())
             .with("data-dir", self.config().data_dir.display().to_string());
@@ -124,12 +130,13 @@ impl Server {
         let help = match kind {
             AlarmKind::NoSpace => format!(
                 "a database has reached its quota: etcdctl compaction {}, etcdctl defrag --cluster, etcdctl alarm \
-                 disarm. If it stays full, delete keys first, or raise --quota-backend-bytes on all members",
+                 disarm. If it stays full, delete keys first, or raise --quota-backend-bytes on all members, \
+                 and disarm again",
                 self.view().revision().get()
             ),
             AlarmKind::Corrupt => "the members' data differ, so reads fail too: find the odd one with etcdctl \
-                 endpoint hashkv --cluster, replace it (etcdctl member remove, etcdctl member add, start it with an \
-                 empty data directory), then etcdctl alarm disarm"
+                 endpoint hashkv --cluster, run etcdctl member remove for it, then etcdctl alarm disarm. To let it \
+                 rejoin: etcdctl member add, and start it with an empty data directory and the printed values"
                 .to_owned(),
         };
         let size = |bytes: i64| human_bytes(bytes.unsigned_abs());
@@ -185,7 +192,8 @@ fn quorum_help(reachable: usize, missing: &[&Member], names: &[String]) -> Strin
     };
     format!(
         "start {to_start}, or repair the connection; if {lost} lost for good: etcdutl snapshot restore, or \
-         --force-new-cluster on one member only"
+         --force-new-cluster on one member only. Either can lose writes, and splits the cluster if the others \
+         still run"
     )
 }
 

@@ -104,6 +104,11 @@ pub enum StopReason {
     Removed,
 }
 
+impl StopReason {
+    /// Precedes the advice for the operator, if the text of a failure has any.
+    pub const HELP_SEPARATOR: &str = " Help: ";
+}
+
 impl Shared {
     /// Signals a fatal error. The owner of the member must then stop it and end the process.
     pub fn fail(&self, reason: String) {

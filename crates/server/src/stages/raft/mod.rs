@@ -28,7 +28,7 @@ use crate::stages::commit_notices;
 use crate::state::answers::Matched;
 use crate::state::inlet::{Inlet, TakesTurns};
 use crate::state::inputs::{ApplyInput, BackendInput, LogInput, RaftInput};
-use crate::state::shared::{Flow, Shared};
+use crate::state::shared::{Flow, Shared, StopReason};
 use parked::Parked;
 use proposals::HeldChange;
 use read_rounds::ReadRounds;
@@ -204,9 +204,10 @@ impl RaftStage {
         match self.node.step(message) {
             Ok(()) => {}
             Err(error) if error.is_fatal() => {
+                let separator = StopReason::HELP_SEPARATOR;
                 let steps = self.shared.config.steps_to_replace(self.shared.member_id);
                 self.shared.fail(format!(
-                    "raft message {kind:?} of member {from}: {error} This member has lost data that it had \
+                    "raft message {kind:?} of member {from}: {error}{separator}this member has lost data that it had \
                      acknowledged, so it must join as a new one: {steps}"
                 ));
             }
