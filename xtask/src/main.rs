@@ -10,6 +10,7 @@ mod interop;
 mod kubernetes;
 mod lockstep;
 mod mutants;
+mod outages;
 mod peers;
 mod power;
 mod profile;
@@ -46,6 +47,7 @@ const COMMANDS: &[Command] = &[
     interop::COMMAND,
     kubernetes::COMMAND,
     deploy::COMMAND,
+    outages::COMMAND,
     lockstep::COMMAND,
     chaos::COMMAND,
     power::COMMAND,

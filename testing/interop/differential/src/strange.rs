@@ -60,6 +60,8 @@ const ABSENT: &[&str] = &["go_", "promhttp_", "process_network_", "etcd_debuggin
 fn page(answer: &str) -> (String, Vec<String>) {
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((answer, ""));
     let mut lines: Vec<String> = body.split('\n').map(str::to_owned).collect();
+    // Only Kelson lists conditions.
+    lines.retain(|line| !line.starts_with("[!]"));
     lines.sort();
     (head.lines().next().unwrap_or_default().to_owned(), lines)
 }

@@ -1,0 +1,132 @@
+//! Outages of storage: slow, full, broken and damaged disks, and the two alarms.
+
+use std::fs;
+use std::io::Read;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use support::failure::Outcome;
+use support::process::Signal;
+
+use crate::evidence::{Condition, expect_parts};
+use crate::http::Clients;
+use crate::member::{WAIT, cluster};
+use crate::{Scenario, Site, remedy};
+
+pub const SCENARIOS: &[Scenario] = &[
+    ("slow-disk", slow_disk),
+    ("slow-wal-dir", slow_wal_dir),
+    ("quota", quota),
+    ("corrupt", corrupt),
+    ("damaged-wal", damaged_wal),
+    ("unmounted-wal", unmounted_wal),
+    ("full-disk", |site| failing_disk(site, "full", &["space left on device", "df -h"])),
+    ("broken-disk", |site| failing_disk(site, "broken", &["/output error", "dmesg"])),
+];
+
+const SLOW: Condition = Condition("SlowDisk", "slow disk");
+const READ_ONLY: Condition = Condition("ReadOnly", "read-only");
+/// A value that [`damage`] finds in a file.
+const MARKER: &str = "value-to-damage";
+
+/// Both members are slow, which covers the leader and a follower.
+fn slow_disk(site: &Site) -> Outcome {
+    let mut members = cluster::<2>(site, &[])?;
+    members.iter().try_for_each(|member| member.inject("slow"))?;
+    for member in &mut members {
+        member.suffers(SLOW, &["data/member/wal", "iostat"])?;
+        member.wait_for_lines(1, &["slow disk", "data/member/snap"])?;
+        member.repair("slow")?;
+    }
+    expect_parts(&(members[0].log() + &members[1].log()), &["etcdctl move-leader"])?;
+    members.iter_mut().try_for_each(|member| member.recovers(SLOW))
+}
+
+fn slow_wal_dir(site: &Site) -> Outcome {
+    let [mut a] = cluster(site, &["--wal-dir=second-disk"])?;
+    a.inject("slow-wal")?;
+    a.suffers(SLOW, &["second-disk"])?;
+    let clients = Clients::start(a.port);
+    WAIT.until("a report of the slow disk alone", || {
+        a.readyz().map(|page| (page.contains("second-disk") && !page.contains("member/snap")).then_some(()))
+    })?;
+    drop(clients);
+    a.repair("slow-wal")?;
+    a.recovers(SLOW)
+}
+
+fn quota(site: &Site) -> Outcome {
+    let [mut a] = cluster(site, &["--quota-backend-bytes=1000000"])?;
+    let put = format!("etcdctl put big {}", "x".repeat(100_000));
+    WAIT.until("a refused write", || Outcome::Ok(a.run(&put).err()))?;
+    let facts = ["NOSPACE", r#""quota":"1.0 MB""#, r#""size":"#];
+    a.shows(READ_ONLY, &facts)?;
+    a.start()?;
+    let help = a.suffers(READ_ONLY, &facts)?;
+    for start in ["etcdctl compaction", "etcdctl defrag", "etcdctl alarm"] {
+        a.run(remedy::command(&help, start)?)?;
+    }
+    a.recovers(READ_ONLY)?;
+    a.run(&put).map(drop)
+}
+
+fn corrupt(site: &Site) -> Outcome {
+    let [mut a, _b, mut c] = cluster(site, &["--corrupt-check-time=5s"])?;
+    c.run(&format!("etcdctl put marker {MARKER}"))?;
+    c.process().stop(Signal::TERM)?;
+    damage(&c.data_dir().join("member/snap/db"))?;
+    c.start()?;
+    let help = a.suffers(READ_ONLY, &["CORRUPT", "etcdctl member remove", "etcdctl member add"])?;
+    a.run(remedy::command(&help, "etcdctl endpoint hashkv")?)?;
+    a.run(&format!("etcdctl member remove {}", a.id_of(&c)?))?;
+    a.run(remedy::command(&help, "etcdctl alarm")?)?;
+    remedy::add_empty(&mut c, &a)?;
+    a.recovers(READ_ONLY)?;
+    expect_parts(&c.run("etcdctl get marker")?.stdout, &[MARKER])
+}
+
+fn damaged_wal(site: &Site) -> Outcome {
+    let [a, _b, mut c] = cluster(site, &[])?;
+    c.run(&format!("etcdctl put marker {MARKER}"))?;
+    // Damage at the very end would count as a torn write.
+    c.run(&format!("etcdctl put later {}", "x".repeat(10_000)))?;
+    c.process().stop(Signal::TERM)?;
+    damage(&c.data_dir().join("member/wal/0000000000000000-0000000000000000.wal"))?;
+    c.start()?;
+    let help = c.exits(&["crc mismatch", "etcdctl member list", "etcdutl snapshot restore"])?;
+    remedy::replace(&help.replace("remove ID", &format!("remove {}", a.id_of(&c)?)), &mut c, &a)
+}
+
+fn unmounted_wal(site: &Site) -> Outcome {
+    let [mut a] = cluster(site, &["--wal-dir=second-disk"])?;
+    // A signal before this line ends the member without a write to the database file.
+    a.wait_for_lines(1, &["successfully notified init daemon"])?;
+    a.process().stop(Signal::TERM)?;
+    fs::rename(a.dir.join("second-disk"), a.dir.join("away"))?;
+    a.start()?;
+    a.exits(&["no write-ahead log in", "delete nothing yet", "findmnt"])?;
+    fs::rename(a.dir.join("away"), a.dir.join("second-disk"))?;
+    a.serve()
+}
+
+fn failing_disk(site: &Site, fault: &str, expected: &[&str]) -> Outcome {
+    let [mut a] = cluster(site, &[])?;
+    let _clients = Clients::start(a.port);
+    a.inject(fault)?;
+    a.exits(expected)?;
+    a.start()?;
+    a.exits(expected)?;
+    a.repair(fault)?;
+    a.serve()
+}
+
+/// Changes one byte of each [`MARKER`] in the first megabyte of a file.
+fn damage(path: &Path) -> Outcome {
+    let file = fs::File::options().read(true).write(true).open(path)?;
+    let mut bytes = Vec::new();
+    (&file).take(1 << 20).read_to_end(&mut bytes)?;
+    for (at, _) in (0..).zip(bytes.windows(MARKER.len())).filter(|(_, part)| *part == MARKER.as_bytes()) {
+        file.write_all_at(b"X", at)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,46 @@
+//! Plain HTTP clients. They cost much less than a run of `etcdctl`.
+
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, TcpStream};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
+use support::failure::Outcome;
+
+const PUT: (&str, &str) = ("POST /v3/kv/put", r#"{"key":"aw==","value":"dg=="}"#);
+const RANGE: (&str, &str) = ("POST /v3/kv/range", r#"{"key":"aw=="}"#);
+
+/// Returns the response with its head, whatever its status. `target` is a method and a path.
+pub fn request(port: u16, target: &str, body: &str) -> Outcome<String> {
+    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+    stream.set_read_timeout(Some(Duration::from_secs(60)))?;
+    let head = format!("{target} HTTP/1.0\r\nHost: 127.0.0.1\r\nContent-Length: {}", body.len());
+    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
+}
+
+pub fn can_write(port: u16) -> bool {
+    request(port, PUT.0, PUT.1).is_ok_and(|response| response.contains("\"revision\""))
+}
+
+/// Clients that keep writing, reading and probing a member, until this value is dropped.
+pub struct Clients {
+    _stop: mpsc::Sender<()>,
+}
+
+impl Clients {
+    pub fn start(port: u16) -> Clients {
+        let (stop, stopped) = mpsc::channel();
+        thread::spawn(move || {
+            while stopped.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
+                for (target, body) in [PUT, RANGE, ("GET /health", ""), ("GET /readyz", "")] {
+                    thread::spawn(move || request(port, target, body));
+                }
+            }
+        });
+        Clients { _stop: stop }
+    }
+}

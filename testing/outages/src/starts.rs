@@ -1,0 +1,88 @@
+//! Starts that fail: wrong flags, steps in the wrong order, and data that is lost or no longer valid.
+
+use std::net::{Ipv4Addr, TcpListener};
+
+use support::failure::Outcome;
+
+use crate::http::Clients;
+use crate::member::{cluster, initial_cluster, plan};
+use crate::{Scenario, Site, remedy};
+
+pub const SCENARIOS: &[Scenario] = &[
+    ("removed-member", removed_member),
+    ("lost-disk-new", |site| lost_disk(site, "new", "has already been bootstrapped")),
+    ("lost-disk-existing", |site| lost_disk(site, "existing", "has lost data")),
+    ("join-without-add", join_without_add),
+    ("join-nothing", join_nothing),
+    ("port-in-use", port_in_use),
+    ("directory-in-use", directory_in_use),
+    ("wrong-name", wrong_name),
+];
+
+fn removed_member(site: &Site) -> Outcome {
+    let [a, _b, mut c] = cluster(site, &[])?;
+    let _clients = Clients::start(c.port);
+    a.run(&format!("etcdctl member remove {}", a.id_of(&c)?))?;
+    c.exits(&["was removed from its cluster"])?;
+    c.start()?;
+    let help = c.exits(&["was removed from its cluster"])?;
+    remedy::rejoin(&help, &mut c, &a)
+}
+
+/// Only the leader that received the member's acknowledgements can notice that they are lost. After an election
+/// the member catches up instead, so the disk is then lost again.
+fn lost_disk(site: &Site, state: &str, cause: &str) -> Outcome {
+    let [mut a, _b, mut c] = cluster(site, &[])?;
+    let _clients = Clients::start(a.port);
+    c.flag(format!("--initial-cluster-state={state}"));
+    for _ in 0..10 {
+        c.wipe()?;
+        a.wait_for_write()?;
+        if c.serve().is_err() {
+            break;
+        }
+    }
+    let help = c.exits(&[cause, "fatal"])?;
+    remedy::replace(&help, &mut c, &a)
+}
+
+fn join_without_add(site: &Site) -> Outcome {
+    let [mut a, mut b] = plan(site, "http")?;
+    a.flag(initial_cluster([&a])).serve()?;
+    b.flag("--initial-cluster-state=existing").start()?;
+    b.exits(&["member count is unequal", "run etcdctl member add first"])?;
+    remedy::add_empty(&mut b, &a)
+}
+
+fn join_nothing(site: &Site) -> Outcome {
+    let [mut a, mut b] = plan(site, "http")?;
+    a.flag("--initial-cluster-state=existing").start()?;
+    a.exits(&["cannot fetch cluster info", "use --initial-cluster-state new"])?;
+    a.flag("--initial-cluster-state=new").start()?;
+    b.serve()
+}
+
+fn port_in_use(site: &Site) -> Outcome {
+    let [mut a] = plan(site, "http")?;
+    let other = TcpListener::bind((Ipv4Addr::LOCALHOST, a.port))?;
+    a.start()?;
+    a.exits(&["address already in use", &a.port.to_string(), "ss -ltnp"])?;
+    drop(other);
+    a.serve()
+}
+
+fn directory_in_use(site: &Site) -> Outcome {
+    let [mut a, mut b] = plan(site, "http")?;
+    a.flag(initial_cluster([&a])).serve()?;
+    b.flag(format!("--data-dir={}", a.data_dir().display())).start()?;
+    b.exits(&["by another process", "fuser -v"])?;
+    a.kill();
+    b.serve()
+}
+
+fn wrong_name(site: &Site) -> Outcome {
+    let [mut a] = plan(site, "http")?;
+    a.flag("--name=other").start()?;
+    a.exits(&["couldn't find local name", "needs an entry NAME=URL"])?;
+    a.flag(format!("--initial-cluster=other={}", a.peer_url)).serve()
+}
