@@ -311,10 +311,12 @@ async fn cluster_maintenance_and_health_services() {
     assert_eq!(body(&running.get("/health?exclude=CORRUPT").await), r#"{"health":"true","reason":""}"#);
     let ready = running.get("/readyz?verbose").await;
     assert!(ready.starts_with("HTTP/1.1 503 ") && ready.contains("X-Content-Type-Options: nosniff"));
+    let (checks, condition) = body(&ready).split_once("[!]").unwrap();
+    assert!(condition.starts_with("ReadOnly read-only for "), "{condition}");
     assert_eq!(
-        body(&ready),
+        checks,
         "[-]data_corruption failed: alarm activated: CORRUPT\n[+]serializable_read ok\n[+]linearizable_read ok\n\
-         [+]non_learner ok\n\n"
+         [+]non_learner ok\n"
     );
     let status = maintenance.status(StatusRequest::default()).await.unwrap().into_inner();
     assert_eq!(status.errors, ["memberID:5 alarm:CORRUPT"]);
