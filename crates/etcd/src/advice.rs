@@ -37,7 +37,8 @@ const BY_TEXT: &[(&[&str], &str)] = &[
     ),
     (
         &["by another process"],
-        "another etcd or etcdutl uses this directory: find it with fuser -v on that file, and stop it",
+        "another etcd or etcdutl uses this directory. Check that --data-dir and --wal-dir are this member's own; if \
+         they are, find the other process with fuser -v on that file",
     ),
     (
         &["too many open files"],
@@ -51,7 +52,7 @@ const BY_TEXT: &[(&[&str], &str)] = &[
     (
         &["cannot fetch cluster info from peer urls"],
         "--initial-cluster-state existing joins a running cluster: start its members, and check their peer URLs in \
-         --initial-cluster and the --peer-… TLS flags. For the first start of a cluster, use --initial-cluster-state new",
+         --initial-cluster and the --peer-… TLS flags. Only if no member has ever run, use --initial-cluster-state new",
     ),
     (
         &["couldn't find local name", "but missing from --initial-", "to match --initial-cluster"],
@@ -76,7 +77,8 @@ const BY_TEXT: &[(&[&str], &str)] = &[
         &["there is no write-ahead log in"],
         "delete nothing yet: check that --wal-dir is the same as before, and that its disk is mounted (findmnt). If \
          the log is lost: etcdctl member remove, etcdctl member add, then start with an empty data directory and \
-         the printed values. Without a healthy majority of other members: etcdutl snapshot restore",
+         the printed values. Without a healthy majority of other members, the database file may be the newest copy \
+         of the data: restore from it with etcdutl snapshot restore --skip-hash-check",
     ),
 ];
 

@@ -100,8 +100,8 @@ impl Config {
     pub fn steps_to_rejoin(&self) -> String {
         let dirs = std::iter::once(&self.data_dir).chain(&self.wal_dir);
         format!(
-            "empty the data directory ({}), run etcdctl member add {} --peer-urls={}, then start with \
-             --initial-cluster-state existing and the --initial-cluster that it prints",
+            "empty the data directory ({}) but keep a copy, run etcdctl member add {} --peer-urls={}, then start \
+             with --initial-cluster-state existing and the --initial-cluster that member add prints",
             dirs.map(|dir| dir.display().to_string()).collect::<Vec<_>>().join(" and "),
             self.name,
             self.initial_advertise_peer_urls.join(",")

@@ -22,7 +22,10 @@ pub fn replace(help: &str, member: &mut Member, healthy: &Member) -> Outcome {
 /// Follows the steps that bring a removed member back.
 pub fn rejoin(help: &str, member: &mut Member, healthy: &Member) -> Outcome {
     let empty = format!("empty the data directory ({})", member.data_dir().display());
-    expect_parts(help, &[&empty, "--initial-cluster-state existing", "--initial-cluster that it prints"])?;
+    expect_parts(
+        help,
+        &[&empty, "--initial-cluster-state existing", "--initial-cluster that member add prints"],
+    )?;
     member.wipe()?;
     join(command(help, "etcdctl member add")?, member, healthy)
 }

@@ -71,8 +71,7 @@ impl Dir<'_> {
             return Ok(());
         }
         Err(BootError::Data(format!(
-            "{} holds the state up to log index {}, but there is no write-ahead log in {}: \
-             restore the log's directory, or start with an empty --data-dir",
+            "{} holds the state up to log index {}, but there is no write-ahead log in {}",
             self.db_path.display(),
             applied.index,
             self.wal_dir.display()

@@ -129,14 +129,15 @@ impl Server {
         }
         let help = match kind {
             AlarmKind::NoSpace => format!(
-                "a database has reached its quota: etcdctl compaction {}, etcdctl defrag --cluster, etcdctl alarm \
-                 disarm. If it stays full, delete keys first, or raise --quota-backend-bytes on all members, \
-                 and disarm again",
+                "a database has reached its quota. Discard the history with etcdctl compaction {}, then run \
+                 etcdctl defrag --cluster --command-timeout=10m, then etcdctl alarm disarm. If it stays full, delete \
+                 unneeded keys or raise --quota-backend-bytes on all members, and repeat with the new revision",
                 self.view().revision().get()
             ),
-            AlarmKind::Corrupt => "the members' data differ, so reads fail too: find the odd one with etcdctl \
-                 endpoint hashkv --cluster, run etcdctl member remove for it, then etcdctl alarm disarm. To let it \
-                 rejoin: etcdctl member add, and start it with an empty data directory and the printed values"
+            AlarmKind::Corrupt => "the members' data differ: run etcdctl endpoint hashkv --cluster, and compare at one \
+                 revision. If a majority agrees, run etcdctl member remove for the other member, then etcdctl alarm \
+                 disarm. To let it rejoin: etcdctl member add, and start it with an empty data directory and the \
+                 printed values"
                 .to_owned(),
         };
         let size = |bytes: i64| human_bytes(bytes.unsigned_abs());
@@ -151,8 +152,9 @@ impl Server {
 
     fn slow_disk(&self, syncs: &SlowSyncs, dir: &Path) -> Option<Condition> {
         let slowness = syncs.check()?;
-        let mut help =
-            "find other load on this disk (iostat -x 1), or move the directory to a faster one".to_owned();
+        let mut help = "find other load on this disk (iostat -x 1), or stop the member and move its whole \
+                        --data-dir or --wal-dir to a faster one"
+            .to_owned();
         if self.is_leader() && !self.shared.is_alone() {
             help += "; meanwhile let another member lead: etcdctl move-leader ID";
         }
@@ -177,7 +179,8 @@ fn quorum_help(reachable: usize, missing: &[&Member], names: &[String]) -> Strin
         (_, [added]) if added.attributes.name.is_empty() => {
             return format!(
                 "member {} was added but has never started: start it at {} with --initial-cluster-state existing; \
-                 if that URL is wrong, restart this member once with --force-new-cluster",
+                 if that URL is wrong, restart this member once with --force-new-cluster, which removes \
+                 all other members",
                 added.id,
                 added.peer_urls.join(",")
             );
@@ -192,8 +195,8 @@ fn quorum_help(reachable: usize, missing: &[&Member], names: &[String]) -> Strin
     };
     format!(
         "start {to_start}, or repair the connection; if {lost} lost for good: etcdutl snapshot restore, or \
-         --force-new-cluster on one member only. Either can lose writes, and splits the cluster if the others \
-         still run"
+         --force-new-cluster on the one survivor with the highest raft index. Either can lose writes, and splits \
+         the cluster unless all other members are stopped"
     )
 }
 
