@@ -24,7 +24,7 @@ use crate::write::FILL_PERCENT_APPEND;
 use crate::Db;
 
 /// Bytes written between two syncs and progress reports. Small, because a WAL sync may have to wait for ours.
-const SLICE_BYTES: u64 = 1 << 20;
+const SLICE_BYTES: u64 = 2 << 20;
 const WRITE_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub struct Progress {
 
 /// Writes a compacted copy of `tx` into the empty `file`, syncs it and returns the totals.
 ///
-/// `progress` is called after each MiB. It may sleep, or cancel the copy ([`Error::Stopped`]). After an error
+/// `progress` is called after every 2 MiB. It may sleep, or cancel the copy ([`Error::Stopped`]). After an error
 /// the file is unusable.
 pub fn compact_into(
     tx: &ReadTx,

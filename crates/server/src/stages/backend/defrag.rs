@@ -28,8 +28,10 @@ use crate::state::shared::Shared;
 /// File name of the copy until it replaces the database file.
 const COPY_NAME: &str = "db.tmp.defrag";
 
-/// While writes arrive, the copier sleeps as long as it worked, which leaves them half of a core and of the
-/// disk. This caps each sleep, so that a slow disk does not slow the copy twice.
+/// The copier sleeps this long for each applied entry: 15 % of the time at 10,000 writes per second.
+const PAUSE_PER_WRITE: Duration = Duration::from_micros(15);
+
+/// Caps each sleep, so that a slow disk does not slow the copy twice.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// The copier stops after a pass of at most this size. The backend thread can copy the remainder quickly.
@@ -82,7 +84,7 @@ impl Copier {
             }
             let applied_before = std::mem::replace(&mut applied, self.shared.raft.applied());
             if applied != applied_before {
-                thread::sleep(slice_began.elapsed().min(PAUSE_MAX));
+                thread::sleep(pause_after(slice_began.elapsed(), applied.0.saturating_sub(applied_before.0)));
             }
             slice_began = Instant::now();
             ControlFlow::Continue(())
@@ -98,6 +100,13 @@ impl Copier {
         }
         Ok(copy)
     }
+}
+
+/// Returns how long the copier sleeps after a slice that took `worked`, with `writes` since the slice before. The
+/// writers get at least a ninth of the time, because few writes can be large, and at most half.
+fn pause_after(worked: Duration, writes: u64) -> Duration {
+    let earned = PAUSE_PER_WRITE * u32::try_from(writes).unwrap_or(u32::MAX);
+    earned.clamp(worked / 8, worked).min(PAUSE_MAX)
 }
 
 impl BackendStage {
@@ -273,4 +282,16 @@ fn answer(replies: Vec<DefragReply>, result: &Result<(), Error>) {
 fn refuse(replies: Vec<DefragReply>, copy: &Path, error: &bolt::Error) {
     let reason = format!("defragment into {}: {error}", copy.display());
     answer(replies, &Err(Error::DefragmentFailed { reason }));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_grows_with_the_writes_within_its_limits() {
+        let pauses = [1, 200, u64::MAX].map(|writes| pause_after(Duration::from_millis(8), writes));
+        assert_eq!(pauses, [1, 3, 8].map(Duration::from_millis));
+        assert_eq!(pause_after(Duration::from_secs(1), 1), PAUSE_MAX);
+    }
 }
