@@ -49,10 +49,10 @@ const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 const _: () = assert!(STREAM_WINDOW_BYTES / 8 * 256 <= CONNECTION_WINDOW_BYTES / 2);
-/// Response bytes buffered per call while the client's window is full.
-const SEND_BUFFER_BYTES: usize = 256 * 1024;
+/// Response bytes buffered per call while the client's window is full. They make exactly one batch of writes.
+const SEND_BUFFER_BYTES: usize = BATCH_BYTES;
 /// Encrypted bytes buffered per connection. A whole batch of writes fits, so it takes one system call.
-const TLS_BUFFER_BYTES: usize = 2 * BATCH_BYTES;
+const TLS_BUFFER_BYTES: usize = BATCH_BYTES + (32 << 10);
 /// Maximum size of a request's headers. grpc-go allows 16 MiB, but no real token comes near 1 MiB.
 const HEADER_LIST_BYTES: u32 = 1 << 20;
 /// Maximum number of streams that were reset before being accepted. Go cancels calls in bursts, so h2's

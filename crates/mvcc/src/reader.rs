@@ -97,7 +97,8 @@ impl<'a> Reader<'a> {
         wanted: &mut Vec<(RevisionPair, usize)>,
         records: &mut [RecordRef],
     ) -> Result<(), SourceError> {
-        wanted.sort_unstable_by_key(|(at, _)| *at);
+        // One integer compares without a branch, unlike the pair.
+        wanted.sort_unstable_by_key(|(at, _)| u128::from(at.main.get()) << 64 | u128::from(at.sub));
         let revisions: Vec<_> = wanted.iter().map(|(at, _)| *at).collect();
         let found = self.view.source.find_puts(&revisions)?;
         assert_eq!(found.len(), wanted.len(), "the source returns one result per revision");

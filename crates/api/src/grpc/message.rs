@@ -10,9 +10,10 @@ use super::status::Status;
 
 /// Size of a message's prefix: the compression flag and the length.
 pub(crate) const PREFIX_BYTES: usize = 5;
-/// Data frames handed to HTTP/2 are about this large: big enough to be cheap, small enough that a slow
-/// client holds little memory.
-pub(crate) const PIECE_BYTES: usize = 64 * 1024;
+/// Large messages are handed to HTTP/2 in pieces of this size, so that a slow client holds little memory. With the
+/// headers of HTTP/2, TLS and TCP, a piece just fits one of the kernel's 64 KiB packets. A few bytes more would
+/// cost a second packet.
+pub(crate) const PIECE_BYTES: usize = 64 * 1024 - 256;
 /// Extra capacity for a record of typical size that crosses [`PIECE_BYTES`].
 const PIECE_SLACK_BYTES: usize = 8 * 1024;
 /// Payloads up to this size are compressed on the calling thread, which takes less than a millisecond.
@@ -115,18 +116,20 @@ impl Message {
         all.freeze().slice(PREFIX_BYTES..)
     }
 
-    /// Returns the next piece of up to about [`PIECE_BYTES`], or `None` at the end.
+    /// Returns the next piece of up to [`PIECE_BYTES`], or `None` at the end.
     pub(super) fn next_piece(&mut self) -> Option<Bytes> {
-        let Some(source) = &mut self.source else {
-            let piece = self.head.split_to(self.head.len().min(PIECE_BYTES));
-            return (!piece.is_empty()).then_some(piece);
-        };
-        let mut piece = BytesMut::with_capacity(PIECE_BYTES + PIECE_SLACK_BYTES);
-        piece.put(std::mem::take(&mut self.head));
-        if !source.fill(&mut piece) {
-            self.source = None;
+        if let Some(source) = &mut self.source
+            && self.head.len() < PIECE_BYTES
+        {
+            let mut filled = BytesMut::with_capacity(PIECE_BYTES + PIECE_SLACK_BYTES);
+            filled.put(std::mem::take(&mut self.head));
+            if !source.fill(&mut filled) {
+                self.source = None;
+            }
+            self.head = filled.freeze();
         }
-        (!piece.is_empty()).then(|| piece.freeze())
+        let piece = self.head.split_to(self.head.len().min(PIECE_BYTES));
+        (!piece.is_empty()).then_some(piece)
     }
 
     /// Returns whether all pieces have been taken.
@@ -190,12 +193,13 @@ mod tests {
         let records = Records((0..300u32).map(|n| vec![n as u8; 1000]).collect());
         let message = Message::from_source(300_002, |head| head.put_slice(b"ab"), Box::new(records));
         let (sizes, all) = drain(message);
-        assert_eq!(sizes, [66_007, 66_000, 66_000, 66_000, 36_000]);
+        assert_eq!(sizes, [65_280, 65_280, 65_280, 65_280, 38_887]);
         assert_eq!(all[1..5], 300_002u32.to_be_bytes());
-        assert_eq!((&all[5..7], all[7], all[300_006]), (&b"ab"[..], 0, 299u32 as u8));
+        assert_eq!(&all[5..7], b"ab");
+        assert!(all[7..].chunks(1000).zip(0..300u32).all(|(record, n)| record == [n as u8; 1000]));
 
         let (sizes, all) = drain(Message::write(100_000, |out| out.put_bytes(7, 100_000)));
-        assert_eq!((sizes, all.len()), (vec![65_536, 34_469], 100_005));
+        assert_eq!((sizes, all.len()), (vec![65_280, 34_725], 100_005));
     }
 
     #[test]
