@@ -72,7 +72,7 @@ fn group_by_child<'k, K: AsRef<[u8]>>(branch: Page<'_>, mut keys: &'k [K]) -> Re
     let mut children = Vec::with_capacity(keys.len().min(branch.count));
     let mut next = 0;
     while let Some((first, rest)) = keys.split_first() {
-        let is_next = next + 1 < branch.count && first.as_ref() < branch.key(next + 1)?;
+        let is_next = next + 1 < branch.count && is_less(first.as_ref(), branch.key(next + 1)?);
         let index = if is_next { next } else { branch.child_index(first.as_ref())? };
         next = index + 1;
         let more = if next < branch.count { count_below(rest, branch.key(next)?) } else { rest.len() };
@@ -86,10 +86,19 @@ fn group_by_child<'k, K: AsRef<[u8]>>(branch: Page<'_>, mut keys: &'k [K]) -> Re
 /// Counts the leading keys that are less than `end`. The search widens from the start, since most runs are short.
 fn count_below<K: AsRef<[u8]>>(keys: &[K], end: &[u8]) -> usize {
     let mut width = 4;
-    while keys.get(width).is_some_and(|key| key.as_ref() < end) {
+    while keys.get(width).is_some_and(|key| is_less(key.as_ref(), end)) {
         width *= 4;
     }
-    keys[..width.min(keys.len())].partition_point(|key| key.as_ref() < end)
+    keys[..width.min(keys.len())].partition_point(|key| is_less(key.as_ref(), end))
+}
+
+/// Returns `one < other`. The first eight bytes usually decide, which saves a call of `memcmp`.
+#[inline]
+fn is_less(one: &[u8], other: &[u8]) -> bool {
+    match (one.first_chunk(), other.first_chunk()) {
+        (Some(one), Some(other)) if one != other => u64::from_be_bytes(*one) < u64::from_be_bytes(*other),
+        _ => one < other,
+    }
 }
 
 fn prefetch_keys(page: Page<'_>) -> Result<()> {

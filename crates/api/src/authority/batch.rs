@@ -10,8 +10,9 @@ use transport::ClientStream;
 
 use crate::grpc::message::PIECE_BYTES;
 
-/// When this many bytes are collected, further writes wait until the socket has accepted them.
-pub(crate) const BATCH_BYTES: usize = 4 * PIECE_BYTES;
+/// When this many bytes are collected, further writes wait until the socket has accepted them. A larger
+/// batch would leave the processor's cache before the kernel copies it.
+pub(crate) const BATCH_BYTES: usize = 2 * PIECE_BYTES;
 /// A write of at least this size is assumed to be part of a large response.
 const LARGE_WRITE_BYTES: usize = 8 * 1024;
 /// A larger buffer is freed once it is empty, because most connections are idle.
@@ -180,6 +181,6 @@ mod tests {
             batch.push(&[0; 9]).unwrap();
             batch.push(&[1; 16_384]).unwrap();
         }
-        assert_eq!((batch.stream.encrypted, batch.held.len()), (vec![16_384; 16], 144));
+        assert_eq!((batch.stream.encrypted, batch.held.len()), (vec![16_384; 8], 72));
     }
 }
