@@ -52,7 +52,15 @@ pub fn command(program: &str, arguments: &[&str]) -> Command {
 
 /// Returns a command for the same cargo that started xtask.
 pub fn cargo(arguments: &[&str]) -> Command {
-    command(&std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()), arguments)
+    let mut cargo = command(&std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()), arguments);
+    // These describe xtask's own package. ring's build script watches them, so passing them on would rebuild
+    // half the workspace after every plain `cargo` command.
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            cargo.env_remove(name);
+        }
+    }
+    cargo
 }
 
 /// Prints a heading and runs the command. Fails if the command fails.
