@@ -7,6 +7,10 @@ const CACHE_LINE_BYTES: usize = 64;
 #[inline]
 pub fn prefetch_cache_lines(bytes: &[u8]) {
     bytes.iter().step_by(CACHE_LINE_BYTES).for_each(prefetch_line);
+    // Unaligned bytes can reach into one more line.
+    if let Some(last) = bytes.last() {
+        prefetch_line(last);
+    }
 }
 
 #[cfg(target_arch = "x86_64")]
