@@ -64,11 +64,9 @@ impl Network {
     /// Creates the bridge, without hosts.
     pub fn create() -> Outcome<Network> {
         let namespaces = PathBuf::from("/run/netns");
-        if !namespaces.exists() {
-            // This mount is private to our mount namespace.
-            must("mount", &["-t", "tmpfs", "tmpfs", "/run"])?;
-            fs::create_dir_all(&namespaces)?;
-        }
+        // This mount is private, so neither a killed run nor a concurrent one can hold the machines' names.
+        must("mount", &["-t", "tmpfs", "tmpfs", if namespaces.exists() { "/run/netns" } else { "/run" }])?;
+        fs::create_dir_all(&namespaces)?;
         ip("link set lo up")?;
         ip(&format!("address add {CONSOLE}/32 dev lo"))?;
         ip(&format!("link add {BRIDGE} type bridge"))?;
