@@ -151,7 +151,11 @@ impl Member {
         let mut words = line.split_whitespace();
         let mut command = Command::new(self.site.programs.join(words.next().unwrap_or_default()));
         command.args(words).current_dir(&self.dir).env_clear().env("LD_PRELOAD", &self.site.fault_library);
-        command.envs([("ETCDCTL_COMMAND_TIMEOUT", "60s"), ("ETCDCTL_DIAL_TIMEOUT", "60s")]);
+        command.env("ETCDCTL_DIAL_TIMEOUT", "60s");
+        // etcdctl rejects a variable beside its flag.
+        if !line.contains("--command-timeout") {
+            command.env("ETCDCTL_COMMAND_TIMEOUT", "60s");
+        }
         if !line.contains("--endpoints") {
             command.env("ETCDCTL_ENDPOINTS", self.client_url());
         }
