@@ -15,6 +15,9 @@ use crate::network::{AskError, RemoteCluster, RemoteVersion};
 /// How long the running members have to answer. Source: etcd `server/etcdserver/cluster_util.go`.
 const ASK_LIMIT: Duration = Duration::from_secs(10);
 
+/// How long each member has to answer once the first answer did not match.
+const SECOND_ASK_LIMIT: Duration = Duration::from_secs(2);
+
 /// The oldest cluster version that this release can join.
 const CLUSTER_VERSION_MIN: Version = Version::new(3, 0);
 
@@ -32,6 +35,8 @@ impl Dir<'_> {
                 "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs ({error})"
             ))
         })?;
+        let other_answers = urls.iter().filter_map(|url| self.ask_cluster(&[url], SECOND_ASK_LIMIT).ok());
+        let remote = choose_answer(&config.name, &named, remote, other_answers);
         let me = own_id(&config.name, &named, &remote).map_err(|error| {
             BootError::Config(format!("error validating peerURLs {}: {error}", describe(&remote)))
         })?;
@@ -102,6 +107,28 @@ impl Dir<'_> {
     }
 }
 
+/// Returns `first`, unless it does not match `--initial-cluster` and one of the `others` does. Right after
+/// `member add`, a lagging member may not know this one yet.
+///
+/// Another answer counts only if it lists this member as never started. Otherwise it may itself be outdated, and
+/// offer the id of a member that was removed.
+fn choose_answer(
+    own_name: &str,
+    named: &[Member],
+    first: RemoteCluster,
+    mut others: impl Iterator<Item = RemoteCluster>,
+) -> RemoteCluster {
+    if own_id(own_name, named, &first).is_ok() {
+        return first;
+    }
+    let expects_this_member = |other: &RemoteCluster| {
+        let me = own_id(own_name, named, other).ok();
+        other.cluster_id == first.cluster_id
+            && other.members.iter().any(|member| Some(member.id) == me && member.attributes.name.is_empty())
+    };
+    others.find(expects_this_member).unwrap_or(first)
+}
+
 /// Returns this member's id. Matches `--initial-cluster` to the running members by URL, because names may
 /// differ.
 fn own_id(own_name: &str, named: &[Member], remote: &RemoteCluster) -> std::result::Result<MemberId, String> {
@@ -145,6 +172,20 @@ mod tests {
             is_learner: false,
             attributes: Attributes { name: name.to_owned(), client_urls: Vec::new() },
         }
+    }
+
+    #[test]
+    fn a_lagging_member_does_not_keep_a_new_one_from_joining() {
+        let named = [member(7, "a", "http://127.0.0.1:1"), member(8, "me", "http://127.0.0.1:2")];
+        let answer =
+            |members: &[Member]| RemoteCluster { cluster_id: ClusterId(1), members: members.to_vec() };
+        let (without_me, before_removal) = (answer(&named[..1]), answer(&named));
+        let after_add = answer(&[named[0].clone(), member(9, "", "http://127.0.0.1:2")]);
+        let choose = |others: &[&RemoteCluster]| {
+            choose_answer("me", &named, without_me.clone(), others.iter().copied().cloned())
+        };
+        assert_eq!(choose(&[&without_me, &before_removal, &after_add]), after_add);
+        assert_eq!(choose(&[&without_me, &before_removal]), without_me);
     }
 
     #[test]
