@@ -15,6 +15,9 @@ use crate::prepare::{Next, Preparation};
 use crate::read::OpenSegment;
 use crate::record::{Encoder, SnapshotRecord};
 
+/// The usual unit of the page cache.
+const PAGE_BYTES: u64 = 4096;
+
 /// Sizes that tests make small; members use the default.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
@@ -246,14 +249,22 @@ impl Wal {
         self.held.back().expect("a log always holds its tail")
     }
 
+    /// Returns how far to pad a write with zeros, if its records reach up to `end`.
+    fn end_with_zeros(&self, end: u64) -> u64 {
+        if end > self.zeroed_to {
+            (end + self.options.zero_ahead_bytes).min(self.options.segment_bytes).max(end)
+        } else if end > self.offset.next_multiple_of(PAGE_BYTES) {
+            // The zeros of a new page may have left the page cache. A partial write would wait for them to be read.
+            end.next_multiple_of(PAGE_BYTES).min(self.zeroed_to)
+        } else {
+            end
+        }
+    }
+
     fn write_out(&mut self) -> Result<(), Error> {
         let end = self.offset + self.encoder.bytes().len() as u64;
-        let mut written_to = end;
-        if end > self.zeroed_to && end < self.options.segment_bytes {
-            written_to = (end + self.options.zero_ahead_bytes).min(self.options.segment_bytes);
-            let with_zeros = (written_to - self.offset) as usize;
-            self.encoder.bytes_mut().resize(with_zeros, 0);
-        }
+        let written_to = self.end_with_zeros(end);
+        self.encoder.bytes_mut().resize((written_to - self.offset) as usize, 0);
         let (name, file) = self.tail_segment();
         // Build the path only on error, to keep an allocation off the write path.
         let path = || name.path_in(&self.dir);

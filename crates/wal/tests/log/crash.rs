@@ -209,7 +209,7 @@ proptest! {
     #[test]
     fn power_cuts_lose_nothing_in_random_histories(
         steps in proptest::collection::vec((0..9_u8, 0..5_u64, 0..1200_usize), 3..12),
-        segments_eighth in 60..500_u64,
+        segments_eighth in 60..1200_u64,
         zero_ahead_bytes in 0..1500_u64,
     ) {
         let options = Options { segment_bytes: segments_eighth * 8, zero_ahead_bytes };

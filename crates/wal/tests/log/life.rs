@@ -1,6 +1,6 @@
 //! The life cycle of a log: create, append, cut, purge, close and reopen.
 
-use disk::mem::{Fault, FaultPoint};
+use disk::mem::{Fault, FaultPoint, Op};
 use disk::{Disk, MemDisk};
 use proptest::prelude::*;
 use raft::{EntryId, Index, Term};
@@ -125,6 +125,28 @@ fn a_log_is_locked_while_it_is_open() {
     assert!(wal::read(&disk, dir(), EntryId::default()).is_ok(), "reading needs no lock");
     drop(wal);
     open_from(&disk, EntryId::default(), small()).unwrap();
+}
+
+#[test]
+fn the_first_write_to_a_zeroed_page_covers_all_of_it() {
+    let disk = new_disk();
+    let mut wal = create(&disk, Options::default());
+    let mut write = |index| {
+        wal.append(None, &[entry(1, index, 1000)]).unwrap();
+        wal.sync().unwrap();
+    };
+    write(1);
+    disk.start_recording();
+    (2..=9).for_each(write);
+    let recording = disk.recording();
+    let ends = recording.ops().iter().filter_map(|op| match op {
+        Op::Write { offset, data, .. } => Some(offset + data.len() as u64),
+        _ => None,
+    });
+    let padded: Vec<_> = ends.enumerate().filter(|(_, end)| end % 4096 == 0).collect();
+    assert_eq!(padded, [(2, 8192), (6, 12288)]);
+    drop(wal);
+    assert_eq!(open(&disk, Options::default()).unwrap().0.last_index(), Index(9));
 }
 
 #[test]
