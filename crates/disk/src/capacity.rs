@@ -8,13 +8,25 @@ pub struct Capacity {
 }
 
 impl Capacity {
+    /// Returns `None` if the file system reports no size.
+    pub(crate) fn of(stat: rustix::fs::StatVfs) -> Option<Capacity> {
+        let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
+        (stat.f_blocks > 0)
+            .then(|| Capacity { total_bytes: bytes(stat.f_blocks), free_bytes: bytes(stat.f_bavail) })
+    }
+
     /// Returns the free bytes below which the disk is low: 2 % of it, and at most 1 GiB.
     pub fn free_bytes_min(self) -> u64 {
         (self.total_bytes / 50).min(1 << 30)
     }
 
     pub fn is_low(self) -> bool {
-        self.free_bytes < self.free_bytes_min()
+        !self.has_room_for(0)
+    }
+
+    /// Returns whether `bytes` more can be stored without making the disk low.
+    pub fn has_room_for(self, bytes: u64) -> bool {
+        self.free_bytes >= bytes + self.free_bytes_min()
     }
 }
 

@@ -77,9 +77,7 @@ impl Disk for RealDisk {
     }
 
     fn capacity(&self, path: &Path) -> Option<Capacity> {
-        let stat = rustix::fs::statvfs(path).ok().filter(|stat| stat.f_blocks > 0)?;
-        let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-        Some(Capacity { total_bytes: bytes(stat.f_blocks), free_bytes: bytes(stat.f_bavail) })
+        rustix::fs::statvfs(path).ok().and_then(Capacity::of)
     }
 }
 

@@ -109,9 +109,7 @@ impl BackendStage {
     /// Returns whether a larger file is harmless: its size does not count against the quota, and the disk has room
     /// for two more.
     pub(super) fn file_may_grow(&self) -> bool {
-        self.upkeep.capacity.is_some_and(|capacity| {
-            capacity.free_bytes >= 2 * self.db.stats().size_bytes() + capacity.free_bytes_min()
-        })
+        self.upkeep.capacity.is_some_and(|capacity| capacity.has_room_for(2 * self.db.stats().size_bytes()))
     }
 
     fn has_free(&self, bytes: u64) -> bool {
