@@ -63,7 +63,7 @@ pub fn compact_into(
         page_size,
         next_page: 2,
         keys: 0,
-        slice: Slice::Long,
+        slice: Slice::Short,
         entered: 0,
         buffer: Vec::with_capacity(WRITE_BYTES + page_size),
         written_bytes: 0,

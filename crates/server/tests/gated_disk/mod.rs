@@ -78,4 +78,8 @@ impl Disk for GatedDisk {
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.disk.sync_dir(path)
     }
+
+    fn capacity(&self, path: &Path) -> Option<disk::Capacity> {
+        self.disk.capacity(path)
+    }
 }

@@ -19,7 +19,6 @@ pub struct Compaction {
     step: Step,
     started: Duration,
     deleted: u64,
-    load: LoadGauge,
     /// Earliest start of the next slice. The pauses leave disk time for other writes.
     pub next_slice: Duration,
 }
@@ -46,19 +45,17 @@ impl Compaction {
             step: Step::Deleting(plan.into_job()),
             started: now,
             deleted: 0,
-            load: LoadGauge::new(now, shared.raft.applied()),
             next_slice: now,
         }
     }
 
-    fn begin(plan: CompactionPlan, shared: Arc<Shared>) -> Compaction {
+    fn begin(plan: CompactionPlan, shared: Arc<Shared>, mut load: LoadGauge) -> Compaction {
         let now = shared.clock.elapsed();
         let revision = plan.revision();
         let view = shared.views.load();
-        let load = LoadGauge::new(now, shared.raft.applied());
         let hasher = low_priority::spawn_with("hash", plan, move |plan| {
             let started = Instant::now();
-            let (mut throttle, mut load) = (Throttle::begin(), load);
+            let mut throttle = Throttle::begin();
             let mut pause = || {
                 throttle.rest_when_due(|worked| {
                     load.observe(shared.clock.elapsed(), shared.raft.applied());
@@ -93,7 +90,7 @@ impl Compaction {
                 Step::Deleting(plan.into_job())
             }
         };
-        Compaction { revision, step, started: now, deleted: 0, load, next_slice: now }
+        Compaction { revision, step, started: now, deleted: 0, next_slice: now }
     }
 }
 
@@ -102,7 +99,7 @@ impl BackendStage {
         if self.compaction.is_some() {
             self.next_compactions.push_back(plan);
         } else {
-            self.compaction = Some(Compaction::begin(plan, self.shared.clone()));
+            self.compaction = Some(Compaction::begin(plan, self.shared.clone(), self.load));
         }
     }
 
@@ -130,7 +127,6 @@ impl BackendStage {
     fn compact_slice(&mut self) -> bolt::Result<()> {
         let Some(mut compaction) = self.compaction.take() else { return Ok(()) };
         let (pause, began) = (Instant::now(), self.shared.clock.elapsed());
-        compaction.load.observe(began, self.shared.raft.applied());
         let mut job = match compaction.step {
             Step::Hashing(hasher) if !self.is_done(&hasher) => {
                 compaction.step = Step::Hashing(hasher);
@@ -143,7 +139,7 @@ impl BackendStage {
         };
         let limit = self.shared.config.compaction_batch_limit;
         let is_urgent = !self.next_compactions.is_empty() || self.shared.space.refuses_new_keys();
-        let places = compaction.load.places_per_slice();
+        let places = self.load.places_per_slice();
         let slice = job.next_slice(if is_urgent { limit } else { job.count_within(limit, places) });
         let slice: Vec<_> = slice.iter().map(|key| key.to_bytes()).collect();
         if slice.is_empty() {
@@ -169,8 +165,8 @@ impl BackendStage {
         compaction.deleted += slice.len() as u64;
         let sleep = self.shared.config.compaction_sleep_interval.mul_f64(slice.len() as f64 / limit as f64);
         let now = self.shared.clock.elapsed();
-        let rest = if is_urgent { Duration::ZERO } else { compaction.load.pause_of_deletes(now - began) };
-        compaction.next_slice = now + sleep.max(rest);
+        let least_sleep = if is_urgent { Duration::ZERO } else { self.load.pause_of_deletes(now - began) };
+        compaction.next_slice = now + sleep.max(least_sleep);
         let metrics = &self.shared.metrics.mvcc;
         metrics.db_compaction_keys.inc_by(slice.len() as u64);
         metrics.db_compaction_pause.observe(pause.elapsed().as_secs_f64() * 1000.0);

@@ -19,7 +19,7 @@ use mvcc::Revision;
 
 use super::copy::Copy;
 use super::open::{options, warn_of_small_mapping};
-use super::pacer::CopyPacer;
+use super::pacer::{CopyPacer, LoadGauge};
 use super::{BackendStage, Mode};
 use crate::error::Error;
 use crate::stages::low_priority;
@@ -73,17 +73,24 @@ struct Copier {
     path: PathBuf,
     options: Options,
     shared: Arc<Shared>,
+    load: LoadGauge,
     cancel: Arc<AtomicBool>,
 }
 
 impl Copier {
     fn run(self) -> bolt::Result<Copy> {
-        let mut pacer = CopyPacer::new(self.shared.clock.elapsed(), self.shared.raft.applied());
+        let clock = &self.shared.clock;
+        let (mut pacer, mut slice_began) = (CopyPacer::new(self.load), clock.elapsed());
         let mut pace = || {
             if self.cancel.load(Ordering::Relaxed) {
                 return ControlFlow::Break(());
             }
-            ControlFlow::Continue(pacer.pause(self.shared.clock.elapsed(), self.shared.raft.applied()))
+            let now = clock.elapsed();
+            pacer.load.observe(now, self.shared.raft.applied());
+            let (pause, slice) = pacer.after_slice(now - slice_began);
+            thread::sleep(pause);
+            slice_began = clock.elapsed();
+            ControlFlow::Continue(slice)
         };
         let tx = self.db.begin_read();
         let mut copy = Copy::make(self.disk.as_ref(), &tx, &self.path, self.options, &mut pace)?;
@@ -150,6 +157,7 @@ impl BackendStage {
             path: copy.clone(),
             options: options(&self.shared.config),
             shared: self.shared.clone(),
+            load: self.load,
             cancel: cancel.clone(),
         };
         let copier = match low_priority::spawn("defrag", move || copier.run()) {

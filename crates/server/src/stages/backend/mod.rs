@@ -49,6 +49,7 @@ use crate::state::inputs::{BackendInput, Batch, LogInput};
 use crate::state::shared::{Flow, Shared};
 use compaction::Compaction;
 use defrag::{Defrag, DefragRequest};
+use pacer::LoadGauge;
 use upkeep::Upkeep;
 
 pub(crate) use copy::copy_to;
@@ -90,6 +91,8 @@ pub struct BackendStage {
     defrag_requests: Vec<DefragRequest>,
     open_snapshots: OpenSnapshots,
     upkeep: Upkeep,
+    /// Observed at each turn, so that maintenance has the right pace from its start.
+    load: LoadGauge,
 }
 
 /// The state of the database file.
@@ -141,6 +144,7 @@ impl BackendStage {
     ) -> BackendStage {
         let Queues { batches, inputs, to_log } = queues;
         let compaction = unfinished_compaction.map(|plan| Compaction::resume(plan, &shared));
+        let load = LoadGauge::new(shared.clock.elapsed(), shared.raft.applied());
         BackendStage {
             db,
             path,
@@ -160,6 +164,7 @@ impl BackendStage {
             defrag_requests: Vec::new(),
             open_snapshots: OpenSnapshots::default(),
             upkeep: Upkeep::default(),
+            load,
         }
     }
 
@@ -196,6 +201,7 @@ impl BackendStage {
         let input = first.or_else(|| self.inputs.try_recv().ok());
         // Receive batches after the input, so that all batches sent before it are included.
         self.receive_batches();
+        self.load.observe(self.shared.clock.elapsed(), self.shared.raft.applied());
         self.work(input).unwrap_or_else(|error| {
             self.shared.fail(format!("database file {}: {error}", self.path.display()));
             self.mode = Mode::Failed;
