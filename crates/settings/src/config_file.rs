@@ -181,6 +181,10 @@ fn set(flag: &'static Flag, slot: Slot<'_>, value: &Value, path: &str) -> Result
     let fail = |type_name: &str| FileError::Invalid(mismatch(value, path, type_name));
     match slot {
         Slot::Bool(place) => *place = value.as_bool().ok_or_else(|| fail("bool"))?,
+        // YAML reads `off` as a bool. Go's etcd lacks this key, so the validation may give a more helpful error.
+        Slot::Text(place) if flag.name == "maintenance" => {
+            *place = text_of(value).unwrap_or_else(|| value.to_string());
+        }
         Slot::Text(place) | Slot::Choice(place, _) | Slot::Choices(place, _) => {
             *place = text_of(value).ok_or_else(|| fail("string"))?;
         }
@@ -372,6 +376,11 @@ unknown: whatever
         assert_eq!((settings.name.as_str(), settings.max_wals), ("a", 8));
         assert!(settings.peer_tls.client_cert_auth);
         assert_eq!(settings.unknown_keys, ["What"]);
+    }
+
+    #[test]
+    fn a_maintenance_mode_that_is_no_string_is_left_to_the_validation() {
+        assert_eq!(parse("maintenance: off").expect("parsed").maintenance, "false");
     }
 
     /// The expected texts were recorded from etcd 3.7.3.
