@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use prost::Message;
 use proto::walpb;
-use serde_json::Value;
+use serde_json::{Value, json};
 use support::log::Capture;
 use support::ports;
 use support::process::{Process, Signal};
@@ -167,9 +167,19 @@ impl Running {
     fn get(&self, path: &str) -> String {
         let mut stream = UnixStream::connect(self.dir.path().join("clients")).expect("the socket is there");
         write!(stream, "GET {path} HTTP/1.1\r\nHost: m\r\nConnection: close\r\n\r\n").expect("sent");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).expect("answered");
-        answer
+        response(stream)
+    }
+
+    /// Sends a call to the JSON gateway, which gives up after `timeout`. Returns the connection with its response unread.
+    fn post(&self, path: &str, timeout: Duration, request: &Value) -> UnixStream {
+        let mut stream = UnixStream::connect(self.dir.path().join("clients")).expect("the socket is there");
+        let (body, seconds) = (request.to_string(), timeout.as_secs());
+        let headers = format!(
+            "Host: m\r\nConnection: close\r\nGrpc-Timeout: {seconds}S\r\nContent-Length: {}",
+            body.len()
+        );
+        write!(stream, "POST {path} HTTP/1.1\r\n{headers}\r\n\r\n{body}").expect("sent");
+        stream
     }
 
     /// Sends `signal` and waits for the exit. Returns the signal that killed the process, and the log.
@@ -188,6 +198,12 @@ impl Running {
     fn leads(&self) -> bool {
         self.get("/metrics").lines().any(|line| line == "etcd_server_is_leader 1")
     }
+}
+
+fn response(mut stream: UnixStream) -> String {
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("answered");
+    response
 }
 
 fn check_record(line: &str) -> Value {
@@ -237,6 +253,28 @@ fn a_member_is_ready_serves_and_ends_by_the_signal() {
     {
         assert!(log.iter().any(|line| line.contains(wanted)), "{wanted}: {}", log.join("\n"));
     }
+}
+
+#[test]
+fn refused_lists_are_logged_once_with_advice() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let mut running = Running::start(dir, &["--response-budget-bytes=1"]);
+    // Keys and values are in base64.
+    for key in 1000..1200 {
+        let put = json!({ "key": key.to_string(), "value": "A".repeat(32 << 10) });
+        assert!(response(running.post("/v3/kv/put", PATIENCE, &put)).contains("revision"));
+    }
+    let all = json!({ "key": "AA==", "range_end": "AA==" });
+    let mut holder = running.post("/v3/kv/range", PATIENCE, &all);
+    holder.read_exact(&mut [0]).expect("the response begins");
+    for refused in [0; 2].map(|_| running.post("/v3/kv/range", Duration::from_secs(8), &all)) {
+        assert!(response(refused).contains("etcdserver: too many requests"));
+    }
+    drop(holder);
+    let (_, log) = running.end(Signal::TERM);
+    let warnings: Vec<_> = log.iter().filter(|line| line.contains("refused a list")).collect();
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    assert!(warnings[0].contains("ETCD_RESPONSE_BUDGET_BYTES"), "{warnings:?}");
 }
 
 #[test]
