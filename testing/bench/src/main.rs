@@ -34,6 +34,7 @@ mod server;
 mod socket;
 mod store10g;
 mod targets;
+mod turns;
 mod work;
 
 use std::path::{Path, PathBuf};

@@ -1,5 +1,6 @@
 //! An open-loop load: puts are sent on a schedule, even while earlier ones are pending.
 
+use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
 use support::failure::{Failure, fail};
@@ -13,7 +14,7 @@ use crate::socket::{Endpoint, PATIENCE};
 use crate::work::Repeated;
 
 const PUTS_PER_SECOND: u64 = 10_000;
-const CONNECTIONS: usize = 10;
+pub const CONNECTIONS: usize = 10;
 /// Further puts are skipped. An unbounded backlog would slow the maintenance of an overloaded server many times over.
 const MAX_PENDING: u32 = 1_000;
 /// The puts that are due are sent at this interval.
@@ -22,12 +23,23 @@ const TICK: Duration = Duration::from_millis(1);
 const MARGIN_MS: u64 = 1_000;
 
 /// The measurements of paced puts.
+#[derive(Default)]
 pub struct Puts {
     pub latencies: Histogram,
     pub longest: Duration,
     pub scheduled: usize,
     pub skipped: u32,
     pub refused: u32,
+}
+
+impl Puts {
+    pub fn add(&mut self, other: &Puts) {
+        self.latencies.add(&other.latencies);
+        self.longest = self.longest.max(other.longest);
+        self.scheduled += other.scheduled;
+        self.skipped += other.skipped;
+        self.refused += other.refused;
+    }
 }
 
 pub fn margin(plan: &Plan) -> Duration {
@@ -70,16 +82,20 @@ pub fn puts_during<T: Send>(
     std::thread::scope(|scope| {
         let job = scope.spawn(job);
         let puts = send_until(&mut pool, puts, per_second, || job.is_finished())?;
-        Ok((job.join().map_err(|_| Failure("the job beside the puts panicked".to_owned()))??, puts))
+        Ok((join(job)?, puts))
     })
 }
 
+pub fn join<T>(job: ScopedJoinHandle<'_, Result<T, Failure>>) -> Result<T, Failure> {
+    job.join().map_err(|_| Failure("the job beside the puts panicked".to_owned()))?
+}
+
 /// Sends puts until `is_done`, and waits for all responses. Latency runs from the time at which a put was due.
-fn send_until(
+pub fn send_until(
     pool: &mut Pool,
     puts: &mut impl Work,
     per_second: u64,
-    is_done: impl Fn() -> bool,
+    mut is_done: impl FnMut() -> bool,
 ) -> Result<Puts, Failure> {
     let started = Instant::now();
     let tick_of = |put: usize| (put as u128 * 1_000_000 / u128::from(per_second) / TICK.as_micros()) as u32;

@@ -178,6 +178,10 @@ impl Server {
         Ok(fs::read_to_string(format!("/proc/{}/{name}", self.process.id()))?)
     }
 
+    pub fn signal(&self, signal: Signal) -> Result<(), Failure> {
+        self.process.signal(signal)
+    }
+
     pub fn stop(&mut self) -> Result<(), Failure> {
         self.process.stop(Signal::TERM).map(drop)
     }

@@ -1,113 +1,114 @@
-//! Ten million keys in 10 GiB: the latency of a control plane's writes, when quiet and beside maintenance.
+//! Ten million keys in 10 GiB: the latency of a control plane's writes beside maintenance, compared with a quiet server.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use support::failure::{During, Failure};
 
 use crate::large_store::{Batches, Updates, verify_key_count};
 use crate::load::Pool;
+use crate::paced::{self, Puts};
 use crate::results::{COLD_START, DURATION, Figures, LONGEST_PUT, Run, figures};
 use crate::server::Server;
+use crate::turns::{self, Comparison, Side};
 use crate::work::Repeated;
-use crate::{Plan, paced, page_cache};
+use crate::{Plan, page_cache};
 
 pub const ROW: &str = "store10g";
-/// The figure with which the targets compare the other phases.
-pub const QUIET: &str = "quiet: p99.9 of puts, ms";
 pub const LOST_PUTS: &str = "refused or skipped puts after the load";
 
 /// Four records with such a value fill a page of 4 KiB.
 const VALUE_BYTES: usize = 800;
 const PUTS_PER_SECOND: u64 = 1_000;
-/// The quiet phase lasts about as long as compaction and defragmentation together. In a shorter one, a single slow
-/// flush of the disk, or the lack of one, decides the p99.9.
-const QUIET_ROW_TIMES: u32 = 6;
 /// The file stays far below this quota and mostly in use, so it is not defragmented automatically.
 const QUOTA: &str = "--quota-backend-bytes=34359738368";
+
+/// Returns the name of the quiet server's figure that corresponds to the figure `tail`.
+pub fn quiet_tail(tail: &str) -> String {
+    format!("{tail}, quiet server")
+}
 
 /// Measures only the last program, which is ours in a comparison.
 pub fn run(plan: &Plan, home: &Path) -> Result<Run, Failure> {
     let program = plan.programs.last().expect("a plan has a program");
-    let keys = plan.keys(10_000_000);
-    let mut store = Store {
-        plan,
-        server: Server::start(program, home, plan, &[QUOTA])?,
-        updates: Updates::new(keys, VALUE_BYTES),
-        figures: Figures::new(),
-        lost_puts: 0,
+    let start = |name: &str, keys| -> Result<Side, Failure> {
+        let server = Server::start(program, &home.join(name), plan, &[QUOTA])?;
+        Ok(Side { server, updates: Updates::new(keys, VALUE_BYTES) })
     };
-    // Every twentieth key is written twice, so that the compaction has revisions to remove.
-    store.beside("load", |pool| {
-        Batches::new(0..keys, VALUE_BYTES).send(pool)?;
-        Batches::new(0..keys / 20, VALUE_BYTES).send(pool).map(drop)
-    })?;
-    store.lost_puts = 0;
-    // The quiet figure must not include the work that the load has left.
-    page_cache::evict_unmapped(home)?;
-    store.measure_puts("after the load", |_| Ok(()))?;
-    store.measure_puts("quiet", |_| {
-        std::thread::sleep(plan.row_time * QUIET_ROW_TIMES);
-        Ok(())
-    })?;
-    let revision = store.server.status()?.header.unwrap_or_default().revision;
-    store.beside("compaction", |pool| pool.run(1, 1, &mut &Repeated::compact(revision)).map(drop))?;
-    store.beside("defragmentation", |pool| pool.run(1, 1, &mut &Repeated::defragment()).map(drop))?;
-    store.measure_puts("freeing the old file", |_| Ok(()))?;
-    let start_secs = store.server.restart_after(page_cache::evict)?;
-    store.figures.extend(figures([("file, MiB", store.server.file_mib()), (COLD_START, start_secs)]));
-    store.measure_puts("after the start", |_| Ok(()))?;
-    verify_key_count(&store.server, keys)?;
+    let (keys, quiet_keys) = (plan.keys(10_000_000), plan.keys(100_000));
+    let (large, quiet) = (start("large", keys)?, start("quiet", quiet_keys)?);
+    // This fills the first segment of its log, in which syncs are slower.
+    Batches::new(0..quiet_keys, VALUE_BYTES).send(&mut Pool::open(&quiet.server.endpoint, 4)?)?;
+    let mut store = Store { plan, large, quiet, figures: Figures::new(), lost_puts: 0 };
+    store.load(keys)?;
+    page_cache::evict_unmapped(&home.join("large"))?;
+    store.measure("no maintenance", None)?;
+    let revision = store.large.server.status()?.header.unwrap_or_default().revision;
+    store.measure("compaction", Some(Repeated::compact(revision)))?;
+    store.measure("defragmentation", Some(Repeated::defragment()))?;
+    store.measure("freeing the old file", None)?;
+    let server = &mut store.large.server;
+    let start_secs = server.restart_after(page_cache::evict)?;
+    store.figures.extend(figures([("file, MiB", server.file_mib()), (COLD_START, start_secs)]));
+    store.measure("after the start", None)?;
+    verify_key_count(&store.large.server, keys)?;
     store.figures.extend(figures([
         (LOST_PUTS, f64::from(store.lost_puts)),
-        ("anonymous memory, MiB", store.server.memory()?.anonymous),
+        ("anonymous memory, MiB", store.large.server.memory()?.anonymous),
     ]));
     Ok(vec![store.figures])
 }
 
 struct Store<'a> {
     plan: &'a Plan,
-    server: Server,
-    updates: Updates,
+    large: Side,
+    /// A small store without maintenance.
+    quiet: Side,
     figures: Figures,
     lost_puts: u32,
 }
 
 impl Store<'_> {
-    /// Measures a job and the puts beside it.
-    fn beside(
-        &mut self,
-        phase: &str,
-        job: impl FnOnce(&mut Pool) -> Result<(), Failure> + Send,
-    ) -> Result<(), Failure> {
-        let duration = self.measure_puts(phase, job)?;
-        self.figures.push((format!("{phase}: {DURATION}"), duration.as_secs_f64()));
+    /// Loads the keys at full speed, and measures the puts beside that.
+    fn load(&mut self, keys: u64) -> Result<(), Failure> {
+        let Side { server, updates } = &mut self.large;
+        let mut pool = Pool::open(&server.endpoint, 4)?;
+        let (duration, puts) = paced::puts_during(&server.endpoint, updates, PUTS_PER_SECOND, move || {
+            let started = Instant::now();
+            Batches::new(0..keys, VALUE_BYTES).send(&mut pool)?;
+            // Every twentieth key is written twice, so that the compaction has revisions to remove.
+            Batches::new(0..keys / 20, VALUE_BYTES).send(&mut pool)?;
+            Ok(started.elapsed())
+        })
+        .during("load")?;
+        self.note_puts("load", &puts, None);
+        self.figures.push((format!("load: {DURATION}"), duration.as_secs_f64()));
         Ok(())
     }
 
-    /// Measures puts until the job has ended, and at least for the time of a row. Returns the job's duration.
-    fn measure_puts(
-        &mut self,
-        phase: &str,
-        job: impl FnOnce(&mut Pool) -> Result<(), Failure> + Send,
-    ) -> Result<Duration, Failure> {
-        let (row_time, margin) = (self.plan.row_time, paced::margin(self.plan));
-        let endpoint = &self.server.endpoint;
-        let mut pool = Pool::open(endpoint, 4)?;
-        let window = move || {
-            let started = Instant::now();
-            job(&mut pool)?;
-            let duration = started.elapsed();
-            std::thread::sleep(row_time.saturating_sub(duration).max(margin));
-            Ok(duration)
-        };
-        let (duration, puts) =
-            paced::puts_during(endpoint, &mut self.updates, PUTS_PER_SECOND, window).during(phase)?;
-        let tail_ms = puts.latencies.quantile_ms(999);
-        eprintln!("{ROW}: {phase}: {} puts, p99.9 {tail_ms:.1} ms", puts.scheduled);
-        self.figures.push((format!("{phase}: p99.9 of puts, ms"), tail_ms));
+    /// Measures puts on both servers, beside a maintenance `call` to the large one if there is one.
+    fn measure(&mut self, phase: &str, call: Option<Repeated>) -> Result<(), Failure> {
+        let mut pool = Pool::open(&self.large.server.endpoint, 1)?;
+        let job = || call.as_ref().map_or(Ok(()), |mut call| pool.run(1, 1, &mut call).map(drop));
+        let Comparison { busy, quiet, duration } =
+            turns::compare(self.plan, [&mut self.large, &mut self.quiet], PUTS_PER_SECOND, job)
+                .during(phase)?;
+        self.note_puts(phase, &busy, Some(&quiet));
+        if call.is_some() {
+            self.figures.push((format!("{phase}: {DURATION}"), duration.as_secs_f64()));
+        }
+        self.lost_puts += busy.refused + busy.skipped;
+        Ok(())
+    }
+
+    fn note_puts(&mut self, phase: &str, puts: &Puts, quiet: Option<&Puts>) {
+        let tail = format!("{phase}: p99.9 of puts, ms");
+        let quiet = quiet.map(|quiet| (quiet_tail(&tail), quiet));
+        for (name, puts) in [(tail, puts)].into_iter().chain(quiet) {
+            let tail_ms = puts.latencies.quantile_ms(999);
+            eprintln!("{ROW}: {name}: {tail_ms:.1}");
+            self.figures.push((name, tail_ms));
+        }
         self.figures.push((format!("{phase}: {LONGEST_PUT}"), puts.longest.as_secs_f64() * 1e3));
-        self.lost_puts += puts.refused + puts.skipped;
-        Ok(duration)
     }
 }

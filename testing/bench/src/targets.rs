@@ -4,7 +4,7 @@ use crate::report::{cells, short};
 use crate::results::{
     CALL_CPU, COLD_START, CPU, DURATION, LONGEST_PUT, RATE, REFUSED_PUTS, Results, Sample, WARM_START,
 };
-use crate::store10g::{LOST_PUTS, QUIET};
+use crate::store10g::{LOST_PUTS, quiet_tail};
 
 /// Returns the minimum number of runs of a row. A target must hold in every run.
 fn runs_needed(row: &str) -> usize {
@@ -18,12 +18,12 @@ enum Bound {
     MaxRatio(f64),
     MinRatio(f64),
     Max(f64),
-    /// A multiple of our own figure [`QUIET`] in the same run.
+    /// A multiple of the quiet server's figure in the same phase.
     MaxOfQuiet(f64),
 }
 
 /// Row, figure and bound. A quotient is the goal over etcd 3.7.3's figure on two cores, in ms or s.
-const TARGETS: [(&str, &str, Bound); 16] = [
+const TARGETS: [(&str, &str, Bound); 17] = [
     ("list4/tls", CPU, Bound::MaxRatio(8.0 / 39.0)),
     ("put100/tls", RATE, Bound::MinRatio(3.8)),
     ("get/tls", RATE, Bound::MinRatio(5.5)),
@@ -38,6 +38,7 @@ const TARGETS: [(&str, &str, Bound); 16] = [
     ("store10g/tls", "after the start: p99.9 of puts, ms", Bound::MaxOfQuiet(2.0)),
     ("store10g/tls", "compaction: p99.9 of puts, ms", Bound::MaxOfQuiet(2.0)),
     ("store10g/tls", "defragmentation: p99.9 of puts, ms", Bound::MaxOfQuiet(2.0)),
+    ("store10g/tls", "freeing the old file: p99.9 of puts, ms", Bound::MaxOfQuiet(2.0)),
     ("store10g/tls", LOST_PUTS, Bound::Max(0.0)),
     ("build", DURATION, Bound::Max(240.0)),
 ];
@@ -52,9 +53,11 @@ enum Verdict {
 impl Bound {
     /// Returns the bounded quantity for each run.
     fn values(self, results: &Results, row: &str, figure: &str) -> Vec<f64> {
-        let (quiet, samples) = (samples(results, row, QUIET), samples(results, row, figure));
+        let samples_of = |figure: &str| samples(results, row, figure);
+        let samples = samples_of(figure);
         match self {
             Bound::MaxOfQuiet(_) => {
+                let quiet = samples_of(&quiet_tail(figure));
                 samples.iter().zip(quiet).map(|(busy, quiet)| busy.ours / quiet.ours).collect()
             }
             Bound::Max(_) => samples.iter().map(|sample| sample.ours).collect(),
@@ -133,7 +136,7 @@ mod tests {
     #[test]
     fn a_tail_is_compared_with_the_quiet_one() {
         for (busy, verdict) in [(6.0, Verdict::Met), (6.1, Verdict::Missed)] {
-            let mut record = Record::example("store10g/tls", QUIET, &[&[3.0]]);
+            let mut record = Record::example("store10g/tls", &quiet_tail("busy"), &[&[3.0]]);
             record.runs[0][0].push(("busy".to_owned(), busy));
             assert_eq!(Bound::MaxOfQuiet(2.0).judge(&Results(vec![record]), "store10g/tls", "busy"), verdict);
         }
