@@ -55,7 +55,7 @@ struct Total {
 enum Share {
     Short,
     Main,
-    /// Granted without a check. It reduces the main share, but a list beside it still counts as alone.
+    /// For responses that must not wait, and copies of short ones. It reduces the main share, but a list beside it still counts as alone.
     Exempt,
 }
 
@@ -228,7 +228,8 @@ impl Room {
             Growth::IfSpare => {
                 let is_spare =
                     ledger.queue.is_empty() && ledger.main_bytes() + bytes <= budget.main_bytes_max / 2;
-                is_spare.then_some(Share::Main)
+                let is_short = self.share != Share::Main && bytes <= SHORT_BYTES_MAX;
+                is_spare.then_some(if is_short { Share::Exempt } else { Share::Main })
             }
         };
         if let Some(share) = share {

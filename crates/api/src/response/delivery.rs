@@ -4,7 +4,7 @@
 //!
 //! - Unsent records hold a read transaction open, which prevents the database file from reusing freed pages.
 //!   The task copies them into memory once the budget has room. Records that exceed the whole budget stay in the file.
-//! - The task discards the response if the client has stalled while other lists wait for room.
+//! - The task discards the response if the client has stalled while another list, or the copy, waits for room.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -25,8 +25,6 @@ use crate::grpc::message::PieceSource;
 
 /// The time before each attempt to copy a response's records.
 const COPY_INTERVAL: Duration = Duration::from_secs(2);
-/// Until a response has this age, its copy may use only spare room. Afterwards it competes with other lists.
-const COPY_URGENT_AFTER: Duration = Duration::from_secs(30);
 /// A client that takes nothing for this long has stalled.
 const STALL_TIME: Duration = Duration::from_secs(30);
 
@@ -124,7 +122,7 @@ impl Drop for Delivery {
 
 async fn supervise(unsent: SharedUnsent, budget: Arc<Budget>, progress: Progress) {
     tokio::select! {
-        () = release_file(&unsent, &budget) => stalled(&progress, &budget).await,
+        () = release_file(&unsent, &budget, &progress) => stalled(&progress, &budget).await,
         () = stalled(&progress, &budget) => {}
     }
     let Some(ended) = unsent.lock().take() else { return };
@@ -132,7 +130,7 @@ async fn supervise(unsent: SharedUnsent, budget: Arc<Budget>, progress: Progress
     tracing::warn!(
         "remote-addr" = progress.client.as_ref().map(|client| client.remote.as_str()),
         "held-bytes" = ended.room.bytes(),
-        "ended a list because its client stopped reading and other lists need the memory"
+        "ended a list because its client stopped reading and the memory budget is full"
     );
 }
 
@@ -148,14 +146,15 @@ async fn stalled(progress: &Progress, budget: &Budget) {
 }
 
 /// Copies the unsent records into memory. Retries until there is room.
-async fn release_file(unsent: &SharedUnsent, budget: &Budget) {
-    let urgent_at = Instant::now() + COPY_URGENT_AFTER;
+///
+/// The copy for a client that still reads uses only spare room, because that response cannot be ended to free it.
+async fn release_file(unsent: &SharedUnsent, budget: &Budget, progress: &Progress) {
     let mut waiting = None;
     loop {
         sleep(COPY_INTERVAL).await;
         let _one_at_a_time = COPYING.acquire().await;
         drop(waiting.take());
-        let growth = if Instant::now() < urgent_at { Growth::IfSpare } else { Growth::IfFits };
+        let growth = if Instant::now() < progress.stalls_at() { Growth::IfSpare } else { Growth::IfFits };
         let Some(reserved) = unsent.lock().as_mut().map(|unsent| unsent.reserve_copy(growth)) else { return };
         if let Err(bytes) = reserved {
             waiting =
@@ -245,6 +244,27 @@ mod tests {
             assert!(taken[5..] == list(&budget, &file).into_payload());
             assert_eq!(budget.metrics.held_bytes.get(), 0);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_copy_for_a_steady_reader_leaves_room_for_other_lists() {
+        let (budget, file) = setup(TIGHT_BYTES);
+        let mut message = list(&budget, &file);
+        for _ in 0..4 {
+            take_piece(&mut message).await.unwrap();
+            sleep(STALL_TIME / 2).await;
+        }
+        assert!(budget.try_reserve(3 * MIB).is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_copy_of_a_short_list_does_not_block_a_list_that_exceeds_the_budget() {
+        let (budget, file) = setup(100 * MIB);
+        let _message = list(&budget, &file);
+        while Arc::strong_count(&file) > 1 {
+            sleep(COPY_INTERVAL).await;
+        }
+        assert!(budget.try_reserve(200 * MIB).is_some());
     }
 
     #[tokio::test(start_paused = true)]

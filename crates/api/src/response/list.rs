@@ -94,14 +94,21 @@ impl<'a> ListCall<'a> {
     async fn estimate(&self, view: &Arc<View>, queries: Vec<RangeQuery>) -> Result<Estimate, Status> {
         // A stream must not await here, because it would pin `view` while its client is not reading.
         let page_keys_max = if self.stream.is_some() { usize::MAX } else { SHORT_KEYS_MAX };
-        let is_slow = |query| past_revision(view, query).is_some() && query.selects_at_most() > page_keys_max;
+        let is_slow = |query: &RangeQuery| {
+            past_revision(view, query).is_some() && query.selects_at_most() > page_keys_max
+        };
         if !queries.iter().any(is_slow) {
             return Ok(Estimate::count(view, &queries, page_keys_max));
         }
+        // Small reads of a past revision use the blocking threads too, and must not queue after long counts.
+        let is_long = queries.iter().any(|query| is_slow(query) && view.count(&query.keys) > SHORT_KEYS_MAX);
         let view = Arc::clone(view);
-        spawn_blocking(move || Estimate::count(&view, &queries, page_keys_max))
-            .await
-            .map_err(join_error_status)
+        let count = move || Estimate::count(&view, &queries, page_keys_max);
+        if is_long {
+            Ok(lookup_pool::run(count).await?)
+        } else {
+            spawn_blocking(count).await.map_err(join_error_status)
+        }
     }
 
     /// Builds the message on another thread. Its supervision starts there too, because the handler of a stream

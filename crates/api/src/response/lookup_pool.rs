@@ -1,7 +1,7 @@
 //! Low-priority threads, at most one per core, that look up the records of long lists.
 //!
 //! The threads stay, because starting one per list would be a measurable part of its cost. The budget bounds the
-//! queue, since each job holds room.
+//! queued lookups, since each holds room. Counts of keys at a past revision queue here too, and need no room.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, LazyLock, Weak};
