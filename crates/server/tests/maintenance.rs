@@ -14,7 +14,7 @@ use disk::mem::{Fault, FaultPoint};
 use disk::{Capacity, Disk, MemDisk, OpenMode};
 use lease::LeaseId;
 use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::{CompactionRequest, PutRequest, RequestOp, TxnRequest};
+use proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use server::{Config, Environment, Error, Member, Server, StopReason};
 use tokio::runtime::{Builder, Handle, Runtime};
 
@@ -28,7 +28,12 @@ fn runtime() -> Runtime {
 }
 
 async fn start(disk: impl Disk) -> Member {
+    start_with_quota(disk, 0).await
+}
+
+async fn start_with_quota(disk: impl Disk, quota_backend_bytes: i64) -> Member {
     let config = Config {
+        quota_backend_bytes,
         heartbeat_interval: Duration::from_millis(10),
         election_timeout: Duration::from_millis(100),
         backend_batch_interval: Duration::from_millis(2),
@@ -145,6 +150,46 @@ fn writes_beside_a_defragmentation_avoid_scattered_pages_only_if_the_disk_has_ro
             stop(member);
         });
     }
+}
+
+#[test]
+fn a_compaction_does_not_cancel_a_defragmentation_that_ends_the_reserve() {
+    runtime().block_on(async {
+        let (gated, gate) = GatedDisk::new(MemDisk::new());
+        let member = start_with_quota(gated, 4 << 20).await;
+        let server = member.server.clone();
+        let compact = |physical| {
+            server.compact(CompactionRequest { revision: server.view().revision().to_wire(), physical })
+        };
+        // Every fourth record is deleted, which leaves gaps and frees no page.
+        for first in (1000..).step_by(16) {
+            let key = |at: usize| format!("key{}{at}", at % 4).into();
+            let put = |at| Request::RequestPut(PutRequest { key: key(at), ..put(0, 750) });
+            let success = (first..first + 16).map(|at| RequestOp { request: Some(put(at)) }).collect();
+            if server.txn(TxnRequest { success, ..TxnRequest::default() }).await.is_err() {
+                break;
+            }
+            server.hash().await.unwrap();
+        }
+        let delete = DeleteRangeRequest { key: "key0".into(), range_end: "key1".into(), prev_kv: false };
+        server.delete_range(delete).await.unwrap();
+        compact(true).await.unwrap();
+        gate.wait_for_arrival();
+        assert_eq!(server.put(put(0, 1)).await.err(), Some(Error::NoSpace));
+
+        server.put(PutRequest { key: "key11001".into(), ..put(0, 1) }).await.unwrap();
+        compact(false).await.unwrap();
+        // A cancellation would wait for the copier, and so block the second hash.
+        for _ in 0..2 {
+            tokio::time::timeout(Duration::from_secs(60), server.hash()).await.unwrap().unwrap();
+        }
+        gate.open();
+        while server.metrics().disk.backend_defrag.get_sample_count() == 0 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        server.put(put(0, 1)).await.unwrap();
+        stop(member);
+    });
 }
 
 #[test]

@@ -25,7 +25,7 @@ pub enum Level {
 }
 
 impl Level {
-    fn of(used_bytes: u64, quota_bytes: u64) -> Level {
+    pub fn of(used_bytes: u64, quota_bytes: u64) -> Level {
         match used_bytes.checked_sub(quota_bytes) {
             None => Level::Normal,
             Some(excess) if excess < quota_bytes / 20 => Level::Reserve,

@@ -11,6 +11,7 @@ mod low_disk;
 mod no_space_alarm;
 mod publish;
 mod reserve_compaction;
+mod revision_times;
 
 use std::time::Duration;
 

@@ -3,13 +3,13 @@
 //! Every member keeps the schedule, and followers act a little later than the leader. So they propose a compaction
 //! only if the leader does not, for example because it is Go's etcd.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use apply::AlarmKind;
 use mvcc::Revision;
 use proto::etcdserverpb::CompactionRequest;
 
+use super::revision_times::{self, Samples};
 use crate::error::Error;
 use crate::requests::server::Server;
 use crate::state::space::{COMPACT_REV_KEY, Level};
@@ -20,11 +20,33 @@ const RETENTION: Duration = Duration::from_secs(5 * 60);
 const INTERVAL: Duration = Duration::from_secs(60);
 const FOLLOWER_DELAY: Duration = Duration::from_secs(3);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 pub async fn compact_while_full(server: Server) {
-    let mut schedule = Schedule::default();
+    let shared = &server.shared;
+    // Unix time that does not jump while the member runs.
+    let epoch = shared.clock.unix_time().saturating_sub(shared.clock.elapsed());
+    let now = || epoch + shared.clock.elapsed();
+    let first = observe(&server);
+    let saved = revision_times::load(shared, (now(), first.revision)).await;
+    // `None` while there is no file.
+    let mut next_save = saved.is_some().then(now);
+    let mut schedule =
+        Schedule { samples: saved.unwrap_or_default(), compacted: first.compacted, ..Schedule::default() };
     loop {
-        if let Some(revision) = schedule.tick(server.shared.clock.elapsed(), &observe(&server)) {
+        let seen = observe(&server);
+        let target = schedule.tick(now(), &seen);
+        if !seen.may_be_restarted {
+            if next_save.take().is_some() {
+                revision_times::remove(shared).await;
+            }
+        } else if next_save.is_none_or(|time| now() >= time) {
+            next_save = Some(now() + SAVE_INTERVAL);
+            if let Err(error) = revision_times::save(shared, &schedule.samples).await {
+                tracing::debug!(%error, "failed to save the times of revisions; a restart would delay the compaction");
+            }
+        }
+        if let Some(revision) = target {
             let revision = revision.to_wire();
             tracing::info!(
                 revision,
@@ -47,26 +69,30 @@ struct Observation {
     revision: Revision,
     compacted: Option<Revision>,
     needs_compaction: bool,
+    /// Whether a store of Kubernetes is under the alarm, which fails liveness probes.
+    may_be_restarted: bool,
     is_leader: bool,
 }
 
 fn observe(server: &Server) -> Observation {
     let (shared, view) = (&server.shared, server.view());
-    let is_full =
-        shared.space.level() >= Level::Reserve || shared.alarms.load().is_active(AlarmKind::NoSpace);
+    let has_alarm = shared.alarms.load().is_active(AlarmKind::NoSpace);
+    let is_full = has_alarm || shared.space.level() >= Level::Reserve;
+    // Clients other than Kubernetes may rely on old revisions.
+    let may_compact = is_full && view.exists(COMPACT_REV_KEY);
     Observation {
         revision: view.revision(),
         compacted: view.compact_revision(),
-        // Clients other than Kubernetes may rely on old revisions.
-        needs_compaction: is_full && view.exists(COMPACT_REV_KEY) && server.raft().leader().is_some(),
+        needs_compaction: may_compact && server.raft().leader().is_some(),
+        may_be_restarted: may_compact && has_alarm,
         is_leader: server.is_leader(),
     }
 }
 
 #[derive(Default)]
 struct Schedule {
-    /// Times and revisions, oldest first. Only the first may be older than [`RETENTION`].
-    samples: VecDeque<(Duration, Revision)>,
+    /// After a tick, only the first may be older than [`RETENTION`].
+    samples: Samples,
     /// The newest compaction that was observed or proposed.
     compacted: Option<Revision>,
     earliest: Duration,
@@ -110,6 +136,7 @@ mod tests {
                     revision,
                     compacted,
                     needs_compaction: secs >= full_from_secs,
+                    may_be_restarted: false,
                     is_leader: leads[member],
                 };
                 if let Some(target) = schedule.tick(Duration::from_secs(secs), &seen) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use disk::Capacity;
+use disk::{Capacity, Disk};
 use proto::etcdserverpb::{self as pb, request_op::Request};
 use server::{ClusterState, Credentials, Error, Maintenance, Server, Stage};
 
@@ -107,6 +107,27 @@ impl Script {
             self.put("k").await.unwrap();
         }
         self.compact().await;
+    }
+
+    /// Fills the store with small records, and removes every fourth.
+    async fn fill_and_leave_gaps(&mut self) {
+        let server = self.server(0);
+        let small =
+            |n: usize| pb::PutRequest { value: vec![0; 750].into(), ..put(&format!("{}/{n}", n % 4)) };
+        for first in (0..).step_by(40) {
+            let puts: Vec<_> = (first..first + 40).map(small).map(Request::RequestPut).collect();
+            if self.run(server.txn(if_missing("none", &puts, &[]))).await.is_err() {
+                break;
+            }
+        }
+        let delete = pb::DeleteRangeRequest { key: "0".into(), range_end: "1".into(), prev_kv: false };
+        self.run(server.delete_range(delete)).await.unwrap();
+        self.compact().await;
+    }
+
+    fn restart(&mut self) {
+        self.0.slots[0].end(&self.0.wires);
+        self.0.start(0).unwrap();
     }
 
     fn is_defragmented(&self) -> bool {
@@ -339,19 +360,66 @@ async fn a_small_gain_is_enough_for_a_defragmentation_that_cures_a_low_disk() {
 #[tokio::test(start_paused = true)]
 async fn gaps_inside_pages_do_not_keep_the_store_full() {
     let mut script = Script::start(&[Maintenance::Auto]).await;
-    let server = script.server(0);
-    // Every fourth record belongs to the group that is deleted.
-    let small = |n: usize| pb::PutRequest { value: vec![0; 750].into(), ..put(&format!("{}/{n}", n % 4)) };
-    for first in (0..).step_by(40) {
-        let puts: Vec<_> = (first..first + 40).map(small).map(Request::RequestPut).collect();
-        if script.run(server.txn(if_missing("none", &puts, &[]))).await.is_err() {
-            break;
-        }
-    }
-    let delete = pb::DeleteRangeRequest { key: "0".into(), range_end: "1".into(), prev_kv: false };
-    script.run(server.delete_range(delete)).await.unwrap();
-    script.compact().await;
+    script.fill_and_leave_gaps().await;
     assert_eq!(script.put("new").await, REFUSED);
     script.wait(15).await;
     assert_eq!(script.put("new").await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn gaps_that_a_restart_has_forgotten_are_found_on_trial() {
+    let mut script = Script::start(&[Maintenance::Auto]).await;
+    script.fill_and_leave_gaps().await;
+    script.restart();
+    script.wait(890).await;
+    assert_eq!(script.put("new").await, REFUSED);
+    script.wait(20).await;
+    assert_eq!(script.put("new").await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_stays_full_has_one_trial_an_hour_and_keeps_its_turn() {
+    let mut script = Script::start(&[Maintenance::Auto]).await;
+    let server = script.server(0);
+    let defragmentations = || server.metrics().disk.backend_defrag.get_sample_count();
+    script.fill(|number| format!("k{number}")).await;
+    // Go well above the quota with new keys on a short lease, and then detach them from it.
+    let (lease, _) = script.run(server.lease_grant(None, 60)).await.unwrap();
+    for key in ["x", "y", "z", "zz"] {
+        script.put_at(0, pb::PutRequest { lease: lease.0, ..put(key) }).await.unwrap();
+        script.put_at(0, put(key)).await.unwrap();
+        script.compact().await;
+    }
+    for (secs, count) in [(910, 1), (3500, 1), (110, 2)] {
+        script.wait(secs).await;
+        assert_eq!((defragmentations(), script.put("new").await), (count, REFUSED));
+    }
+    let delete = pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
+    script.run(server.delete_range(delete)).await.unwrap();
+    script.compact().await;
+    script.wait(15).await;
+    assert_eq!(defragmentations(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_its_probe_restarts_under_the_alarm_still_compacts() {
+    let mut script = Script::start(&[Maintenance::Auto]).await;
+    let has_file = |script: &Script| {
+        let slot = &script.0.slots[0];
+        slot.disk.exists(&slot.config.data_dir.join("member/revision-times")).unwrap()
+    };
+    script.fill(|_| "compact_rev_key".to_owned()).await;
+    while script.0.clock.elapsed().as_secs() < 250 {
+        script.wait(40).await;
+        script.restart();
+    }
+    script.wait(295 - script.0.clock.elapsed().as_secs()).await;
+    assert_eq!(script.server(0).view().compact_revision(), None);
+    assert!(script.alarms() > 0 && has_file(&script));
+    for _ in 0..3 {
+        script.restart();
+        script.wait(40).await;
+    }
+    assert_eq!((script.alarms(), script.put("new").await), (0, Ok(())));
+    assert!(!has_file(&script));
 }

@@ -59,7 +59,7 @@ impl Compaction {
             let mut pause = || {
                 throttle.rest_when_due(|worked| {
                     load.observe(shared.clock.elapsed(), shared.raft.applied());
-                    if started.elapsed() > UNPACED_HASH_TIME {
+                    if started.elapsed() > UNPACED_HASH_TIME && !shared.space.refuses_new_keys() {
                         thread::sleep(load.pause_of_hash(worked));
                     }
                 });

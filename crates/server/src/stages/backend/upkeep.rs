@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use apply::AlarmKind;
 use disk::Capacity;
 use golang::number::human_bytes;
 
@@ -21,6 +22,9 @@ const SETTLING_TIME: Duration = Duration::from_secs(10);
 const DEFRAG_INTERVAL: Duration = Duration::from_secs(3600);
 /// A cancelled one is tried again after this time.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// The estimate of the gaps can be too low. So a store that Kubernetes' compactions have not taken out of the reserve
+/// in this time is defragmented on trial.
+const TRIAL_AFTER: Duration = Duration::from_secs(15 * 60);
 const CANCELLATIONS_PER_WARNING: u64 = 5;
 const GAIN_BYTES_MIN: u64 = 256 << 20;
 
@@ -29,7 +33,12 @@ const GAIN_BYTES_MIN: u64 = 256 << 20;
 pub struct Upkeep {
     next_measurement: Duration,
     next_defrag: Duration,
+    /// A trial does not move `next_defrag`, because the operator's deletes may make a defragmentation worthwhile soon.
+    next_trial: Duration,
     wants_defrag: Streak,
+    in_reserve: Streak,
+    /// Whether the running defragmentation is meant to end the reserve or the alarm.
+    is_remedy: bool,
     /// The running defragmentation is cancelled if less than this is free on its disk.
     spare_bytes: u64,
     /// The latest measurement of the database file's disk. `None` with `--maintenance=etcd`.
@@ -78,7 +87,8 @@ impl BackendStage {
                 tracing::info!(reason, "cancelled the automatic defragmentation; it is tried again later");
             }
             self.abandon_defrag();
-            self.upkeep.next_defrag = self.shared.clock.elapsed() + RETRY_INTERVAL;
+            let retry = self.shared.clock.elapsed() + RETRY_INTERVAL;
+            (self.upkeep.next_defrag, self.upkeep.next_trial) = (retry, retry);
         }
     }
 
@@ -95,8 +105,9 @@ impl BackendStage {
 
     /// Returns why no automatic defragmentation may run now.
     fn obstacle(&self) -> Option<&'static str> {
-        let space = &self.shared.space;
-        let compaction_is_urgent = !self.compaction_waiters.is_empty() || space.level() >= Level::Reserve;
+        // A full store is compacted each minute, and the copy of a large one takes longer.
+        let frees_reserve = self.shared.space.level() >= Level::Reserve && !self.upkeep.is_remedy;
+        let compaction_is_urgent = !self.compaction_waiters.is_empty() || frees_reserve;
         let obstacles = [
             (self.open_snapshots.any(), "a snapshot is being sent"),
             (!self.has_free(self.upkeep.spare_bytes), "the disk is nearly full"),
@@ -117,34 +128,53 @@ impl BackendStage {
     }
 
     fn defragment_when_worthwhile(&mut self, now: Duration) {
-        let stats = self.db.stats();
+        let (stats, level) = (self.db.stats(), self.shared.space.level());
+        let is_full = level >= Level::Reserve;
         // Gaps count against the quota, so a full store could stay full although much of it has been deleted.
-        let gaps = if self.shared.space.level() >= Level::Reserve { self.upkeep.gap_bytes } else { 0 };
+        let gaps = if is_full { self.upkeep.gap_bytes } else { 0 };
         let (size, live) = (stats.size_bytes(), stats.live_bytes().saturating_sub(gaps));
-        let is_wanted = is_worthwhile(size, live, self.shared.config.quota().map(i64::unsigned_abs))
+        let quota = self.shared.config.quota().map(i64::unsigned_abs);
+        let keeps_alarm =
+            level >= Level::UpperReserve && self.shared.alarms.load().is_active(AlarmKind::NoSpace);
+        let is_wanted = is_worthwhile(size, live, quota, keeps_alarm)
             || self.upkeep.capacity.is_some_and(|capacity| cures_low_disk(capacity, size - live));
         let is_due =
             self.upkeep.wants_defrag.lasts(is_wanted, now, SETTLING_TIME) && now >= self.upkeep.next_defrag;
-        if !is_due || !matches!(self.mode, Mode::Serving) || self.compaction.is_some() {
+        let may_have_gaps = is_full && self.shared.views.load().compact_revision().is_some();
+        let is_trial_due =
+            self.upkeep.in_reserve.lasts(may_have_gaps, now, TRIAL_AFTER) && now >= self.upkeep.next_trial;
+        // On a slow disk, the compactions of a full store may follow each other without a break.
+        let awaits_compaction = self.compaction.is_some() && !is_trial_due;
+        if !(is_due || is_trial_due) || !matches!(self.mode, Mode::Serving) || awaits_compaction {
             return;
         }
         self.upkeep.spare_bytes = self.upkeep.capacity.map_or(0, spare_bytes);
+        self.upkeep.is_remedy = is_full;
         // The quarter is for the writes during the copy.
         if self.obstacle().is_none() && self.has_free(live + live / 4 + self.upkeep.spare_bytes) {
-            tracing::info!(free_in_file = human_bytes(size - live), "starting an automatic defragmentation");
-            self.upkeep.next_defrag = now + DEFRAG_INTERVAL;
+            tracing::info!(
+                free_in_file = human_bytes(size - live),
+                is_trial = !is_due,
+                "starting an automatic defragmentation"
+            );
+            self.upkeep.next_trial = now + DEFRAG_INTERVAL;
+            if is_due {
+                self.upkeep.next_defrag = now + DEFRAG_INTERVAL;
+            }
             self.start_defrag(Vec::new());
         }
     }
 }
 
-fn is_worthwhile(size_bytes: u64, live_bytes: u64, quota_bytes: Option<u64>) -> bool {
+/// `keeps_alarm` says whether the NOSPACE alarm stands and the used bytes are too many to disarm it.
+fn is_worthwhile(size_bytes: u64, live_bytes: u64, quota_bytes: Option<u64>, keeps_alarm: bool) -> bool {
     let free_bytes = size_bytes - live_bytes;
     let gain_min = quota_bytes.map_or(GAIN_BYTES_MIN, |quota| GAIN_BYTES_MIN.min(quota / 20));
     let is_near_quota = quota_bytes.is_some_and(|quota| size_bytes > quota - quota / 10);
-    // A copy that is still above the quota would use up the hour's turn shortly before a compaction frees much more.
-    let fits_quota = quota_bytes.is_none_or(|quota| live_bytes < quota);
-    fits_quota && free_bytes >= gain_min && (free_bytes >= live_bytes || is_near_quota)
+    // A copy that lifts no limit would use up the hour's turn shortly before a compaction frees much more.
+    let limit = if keeps_alarm { Level::UpperReserve } else { Level::Reserve };
+    let is_small_enough = quota_bytes.is_none_or(|quota| Level::of(live_bytes, quota) < limit);
+    is_small_enough && free_bytes >= gain_min && (free_bytes >= live_bytes || is_near_quota)
 }
 
 fn cures_low_disk(capacity: Capacity, gain_bytes: u64) -> bool {
@@ -177,8 +207,13 @@ mod tests {
             (1000, 49, Some(1000), false),
         ] {
             let quota = quota_mib.map(|mib: u64| mib << 20);
-            let found = is_worthwhile(size_mib << 20, (size_mib - free_mib) << 20, quota);
+            let found = is_worthwhile(size_mib << 20, (size_mib - free_mib) << 20, quota, false);
             assert_eq!(found, expected, "{free_mib} of {size_mib} MiB free, quota {quota_mib:?}");
         }
+    }
+
+    #[test]
+    fn under_the_alarm_a_copy_may_exceed_the_quota_if_it_disarms_the_alarm() {
+        assert_eq!([1049, 1050].map(|live| is_worthwhile(1150, live, Some(1000), true)), [true, false]);
     }
 }

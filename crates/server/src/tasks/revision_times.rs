@@ -1,0 +1,100 @@
+//! Keeps the times of recent revisions across restarts, while the NOSPACE alarm stands.
+//!
+//! Under the alarm `/health` fails, and a liveness probe may restart the member again and again. Without this file,
+//! the member would never run long enough to know which revisions are old enough to compact.
+//!
+//! Each line has a Unix time in seconds and the revision at that time. The file is not synced, because a lost line
+//! only delays a compaction.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use disk::{Disk, OpenMode};
+use mvcc::Revision;
+
+use crate::stages::low_priority;
+use crate::state::shared::Shared;
+
+/// Unix times and revisions, oldest first.
+pub type Samples = VecDeque<(Duration, Revision)>;
+
+const FILE_NAME: &str = "revision-times";
+/// Several times the size of five minutes of samples.
+const FILE_BYTES_MAX: usize = 64 << 10;
+
+/// Returns the saved samples up to the time and revision `now`, or `None` if there is no readable file.
+pub async fn load(shared: &Arc<Shared>, now: (Duration, Revision)) -> Option<Samples> {
+    let read = |disk: &dyn Disk, path: PathBuf| {
+        let mut bytes = vec![0; FILE_BYTES_MAX];
+        let len = disk.open(&path, OpenMode::ReadOnly)?.read_at(&mut bytes, 0)?;
+        Ok(String::from_utf8_lossy(&bytes[..len]).into_owned())
+    };
+    with_file(shared, read).await.ok().map(|text| parse(&text, now))
+}
+
+pub async fn save(shared: &Arc<Shared>, samples: &Samples) -> io::Result<()> {
+    // Rounding up keeps a revision from seeming older than it is.
+    let line =
+        |(time, revision): &(Duration, Revision)| format!("{} {}\n", time.as_secs() + 1, revision.get());
+    let text: String = samples.iter().map(line).collect();
+    let write = move |disk: &dyn Disk, path: PathBuf| {
+        let file = disk.open(&path, OpenMode::Create)?;
+        file.write_at(text.as_bytes(), 0)?;
+        file.set_len(text.len() as u64)
+    };
+    with_file(shared, write).await
+}
+
+pub async fn remove(shared: &Arc<Shared>) {
+    // A file that stays is harmless, because its lines remain true.
+    with_file(shared, |disk, path| disk.remove_file(&path)).await.ok();
+}
+
+/// Runs `work` on another thread, except in a simulation.
+async fn with_file<T: Send + 'static>(
+    shared: &Arc<Shared>,
+    work: impl FnOnce(&dyn Disk, PathBuf) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let (disk, path) = (shared.disk.clone(), shared.config.data_dir.join("member").join(FILE_NAME));
+    let work = move || work(disk.as_ref(), path);
+    if shared.clock.is_simulated() {
+        return work();
+    }
+    low_priority::run(FILE_NAME, work).await.map_err(io::Error::other)?
+}
+
+/// Stops at the first line that is malformed, out of order or later than `now`.
+fn parse(text: &str, now: (Duration, Revision)) -> Samples {
+    let sample = |line: &str| {
+        let (secs, revision) = line.strip_suffix('\n')?.split_once(' ')?;
+        Some((Duration::from_secs(secs.parse().ok()?), Revision::new(revision.parse().ok()?)?))
+    };
+    let is_ordered = |first: (Duration, Revision), second: (Duration, Revision)| {
+        first.0 <= second.0 && first.1 <= second.1
+    };
+    let mut samples = Samples::new();
+    for next in text.split_inclusive('\n').map_while(sample) {
+        if !is_ordered(next, now) || samples.back().is_some_and(|last| !is_ordered(*last, next)) {
+            break;
+        }
+        samples.push_back(next);
+    }
+    samples
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_ordered_lines_from_the_past_are_read() {
+        let at = |secs, revision| (Duration::from_secs(secs), Revision::new(revision).unwrap());
+        for rest in ["", "30 7", "30\n", "\0\0 7\n30 7\n", "19 7\n", "30 5\n", "101 7\n", "30 51\n"] {
+            let samples = parse(&format!("10 5\n20 6\n{rest}"), at(100, 50));
+            assert_eq!(samples, [at(10, 5), at(20, 6)], "{rest:?}");
+        }
+    }
+}
