@@ -68,6 +68,11 @@ impl Space {
         self.quota_bytes.map_or(Level::Normal, |quota| Level::of(self.used_bytes(), quota))
     }
 
+    /// Returns whether at most 1 % of the quota is left before [`Level::Full`].
+    pub fn is_nearly_full(&self) -> bool {
+        self.quota_bytes.is_some_and(|quota| Level::of(self.used_bytes() + quota / 100, quota) == Level::Full)
+    }
+
     pub fn refuses_new_keys(&self) -> bool {
         self.level() >= Level::Reserve || self.low_disk.load().is_some()
     }
@@ -109,5 +114,14 @@ mod tests {
         use Level::*;
         let levels = [999, 1000, 1049, 1050, 1099, 1100].map(|used| Level::of(used, 1000));
         assert_eq!(levels, [Normal, Reserve, Reserve, UpperReserve, UpperReserve, Full]);
+    }
+
+    #[test]
+    fn a_store_is_nearly_full_from_109_percent() {
+        let space = Space::new(&Config { quota_backend_bytes: 1000, ..Config::single("m", "/".into()) });
+        for (used_bytes, expected) in [(1089, false), (1090, true)] {
+            space.set_file_bytes(used_bytes);
+            assert_eq!(space.is_nearly_full(), expected);
+        }
     }
 }

@@ -42,7 +42,7 @@ pub async fn compact_while_full(server: Server) {
             }
         } else if next_save.is_none_or(|time| now() >= time) {
             next_save = Some(now() + SAVE_INTERVAL);
-            if let Err(error) = revision_times::save(shared, &schedule.samples).await {
+            if let Err(error) = revision_times::save(shared, &schedule.samples, now()).await {
                 tracing::debug!(%error, "failed to save the times of revisions; a restart would delay the compaction");
             }
         }

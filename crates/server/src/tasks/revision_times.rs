@@ -35,10 +35,12 @@ pub async fn load(shared: &Arc<Shared>, now: (Duration, Revision)) -> Option<Sam
     with_file(shared, read).await.ok().map(|text| parse(&text, now))
 }
 
-pub async fn save(shared: &Arc<Shared>, samples: &Samples) -> io::Result<()> {
+/// `now` is the present on the samples' clock, which differs from the wall clock once that has been set.
+pub async fn save(shared: &Arc<Shared>, samples: &Samples, now: Duration) -> io::Result<()> {
+    let wall_now = shared.clock.unix_time();
     // Rounding up keeps a revision from seeming older than it is.
-    let line =
-        |(time, revision): &(Duration, Revision)| format!("{} {}\n", time.as_secs() + 1, revision.get());
+    let secs = |time: Duration| (wall_now + time).saturating_sub(now).as_secs() + 1;
+    let line = |(time, revision): &(Duration, Revision)| format!("{} {}\n", secs(*time), revision.get());
     let text: String = samples.iter().map(line).collect();
     let write = move |disk: &dyn Disk, path: PathBuf| {
         let file = disk.open(&path, OpenMode::Create)?;

@@ -28,6 +28,17 @@ const TRIAL_AFTER: Duration = Duration::from_secs(15 * 60);
 const CANCELLATIONS_PER_WARNING: u64 = 5;
 const GAIN_BYTES_MIN: u64 = 256 << 20;
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Purpose {
+    /// Shrinks the file of a store that is below its quota.
+    #[default]
+    Routine,
+    /// Ends the reserve or the alarm, by the estimate of the gaps.
+    Remedy,
+    /// May end them, if the estimate is too low.
+    Trial,
+}
+
 /// All times are readings of the member's clock.
 #[derive(Default)]
 pub struct Upkeep {
@@ -37,8 +48,8 @@ pub struct Upkeep {
     next_trial: Duration,
     wants_defrag: Streak,
     in_reserve: Streak,
-    /// Whether the running defragmentation is meant to end the reserve or the alarm.
-    is_remedy: bool,
+    /// Of the running automatic defragmentation.
+    purpose: Purpose,
     /// The running defragmentation is cancelled if less than this is free on its disk.
     spare_bytes: u64,
     /// The latest measurement of the database file's disk. `None` with `--maintenance=etcd`.
@@ -105,9 +116,14 @@ impl BackendStage {
 
     /// Returns why no automatic defragmentation may run now.
     fn obstacle(&self) -> Option<&'static str> {
-        // A full store is compacted each minute, and the copy of a large one takes longer.
-        let frees_reserve = self.shared.space.level() >= Level::Reserve && !self.upkeep.is_remedy;
-        let compaction_is_urgent = !self.compaction_waiters.is_empty() || frees_reserve;
+        // A full store is compacted each minute, and the copy of a large one takes longer. So a copy that began in the
+        // reserve must normally outlast those compactions.
+        let compaction_is_urgent = !self.compaction_waiters.is_empty()
+            || match self.upkeep.purpose {
+                Purpose::Routine => self.shared.space.level() >= Level::Reserve,
+                Purpose::Remedy => false,
+                Purpose::Trial => self.shared.space.is_nearly_full() && !self.has_alarm(),
+            };
         let obstacles = [
             (self.open_snapshots.any(), "a snapshot is being sent"),
             (!self.has_free(self.upkeep.spare_bytes), "the disk is nearly full"),
@@ -123,6 +139,10 @@ impl BackendStage {
         self.upkeep.capacity.is_some_and(|capacity| capacity.has_room_for(2 * self.db.stats().size_bytes()))
     }
 
+    fn has_alarm(&self) -> bool {
+        self.shared.alarms.load().is_active(AlarmKind::NoSpace)
+    }
+
     fn has_free(&self, bytes: u64) -> bool {
         self.upkeep.capacity.is_none_or(|capacity| capacity.free_bytes >= bytes)
     }
@@ -134,8 +154,7 @@ impl BackendStage {
         let gaps = if is_full { self.upkeep.gap_bytes } else { 0 };
         let (size, live) = (stats.size_bytes(), stats.live_bytes().saturating_sub(gaps));
         let quota = self.shared.config.quota().map(i64::unsigned_abs);
-        let keeps_alarm =
-            level >= Level::UpperReserve && self.shared.alarms.load().is_active(AlarmKind::NoSpace);
+        let keeps_alarm = level >= Level::UpperReserve && self.has_alarm();
         let is_wanted = is_worthwhile(size, live, quota, keeps_alarm)
             || self.upkeep.capacity.is_some_and(|capacity| cures_low_disk(capacity, size - live));
         let is_due =
@@ -143,22 +162,28 @@ impl BackendStage {
         let may_have_gaps = is_full && self.shared.views.load().compact_revision().is_some();
         let is_trial_due =
             self.upkeep.in_reserve.lasts(may_have_gaps, now, TRIAL_AFTER) && now >= self.upkeep.next_trial;
-        // On a slow disk, the compactions of a full store may follow each other without a break.
-        let awaits_compaction = self.compaction.is_some() && !is_trial_due;
-        if !(is_due || is_trial_due) || !matches!(self.mode, Mode::Serving) || awaits_compaction {
+        if !matches!(self.mode, Mode::Serving) {
             return;
         }
+        let purpose = if is_due && self.compaction.is_none() {
+            if is_full { Purpose::Remedy } else { Purpose::Routine }
+        } else if is_trial_due {
+            // It waits for no compaction, because on a slow disk they may follow each other without a break.
+            Purpose::Trial
+        } else {
+            return;
+        };
+        self.upkeep.purpose = purpose;
         self.upkeep.spare_bytes = self.upkeep.capacity.map_or(0, spare_bytes);
-        self.upkeep.is_remedy = is_full;
         // The quarter is for the writes during the copy.
         if self.obstacle().is_none() && self.has_free(live + live / 4 + self.upkeep.spare_bytes) {
             tracing::info!(
                 free_in_file = human_bytes(size - live),
-                is_trial = !is_due,
+                is_trial = purpose == Purpose::Trial,
                 "starting an automatic defragmentation"
             );
             self.upkeep.next_trial = now + DEFRAG_INTERVAL;
-            if is_due {
+            if purpose != Purpose::Trial {
                 self.upkeep.next_defrag = now + DEFRAG_INTERVAL;
             }
             self.start_defrag(Vec::new());
