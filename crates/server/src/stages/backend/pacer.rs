@@ -16,7 +16,7 @@ const LIGHT_WRITES_PER_SEC_MAX: u32 = 3_000;
 /// Caps each pause, so that a slow disk does not slow the work twice.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// Under a light load, a compaction pauses this many times as long as it has worked.
+/// Under a light load, maintenance pauses this many times as long as it has worked.
 const LIGHT_PAUSE_FACTOR: u32 = 2;
 
 /// A slice of a compaction touches at most this many separate places of the file, because a sync of the log may
@@ -119,7 +119,7 @@ impl CopyPacer {
         self.slice = if is_short { Slice::Short } else { Slice::Long };
         let pause = match self.load.load() {
             Load::Idle => Duration::ZERO,
-            Load::Light if self.slow_slices < SLOW_SLICES_MIN => worked,
+            Load::Light if self.slow_slices < SLOW_SLICES_MIN => worked * LIGHT_PAUSE_FACTOR,
             // The writers get at least a ninth of the time, because few writes can be large, and at most half.
             _ => worked.mul_f64((PAUSE_PER_WRITE * rate).as_secs_f64().clamp(0.125, 1.0)),
         };
@@ -141,8 +141,8 @@ mod tests {
     fn a_copy_is_gentlest_beside_a_light_load() {
         for (rate, pause_micros, slice) in [
             (0, 0, Slice::Long),
-            (1, 8_000, Slice::Short),
-            (3_000, 8_000, Slice::Short),
+            (1, 16_000, Slice::Short),
+            (3_000, 16_000, Slice::Short),
             (3_001, 1_000, Slice::Short),
             (25_000, 3_000, Slice::Long),
             (u64::MAX, 8_000, Slice::Long),
@@ -157,14 +157,14 @@ mod tests {
     fn slices_are_long_on_a_slow_disk_but_not_after_a_stall() {
         let (mut pacer, millis) = (pacer(100), Duration::from_millis);
         for _ in 1..SLOW_SLICES_MIN {
-            assert_eq!(pacer.after_slice(millis(16)), (millis(16), Slice::Short));
+            assert_eq!(pacer.after_slice(millis(16)), (millis(32), Slice::Short));
         }
         for (worked, pause, slice) in [
             (16, 2, Slice::Long),
             (80, 10, Slice::Short),
             (16, 2, Slice::Long),
             (8, 1, Slice::Short),
-            (1, 1, Slice::Short),
+            (1, 2, Slice::Short),
         ] {
             assert_eq!(pacer.after_slice(millis(worked)), (millis(pause), slice));
         }
