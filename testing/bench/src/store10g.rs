@@ -92,7 +92,8 @@ impl Store<'_> {
         let job = || call.as_ref().map_or(Ok(()), |mut call| pool.run(1, 1, &mut call).map(drop));
         let Comparison { busy, quiet, duration } =
             turns::compare(self.plan, [&mut self.large, &mut self.quiet], PUTS_PER_SECOND, job)
-                .during(phase)?;
+                .during(phase)
+                .map_err(|problem| self.large.server.explain(problem))?;
         self.note_puts(phase, &busy, Some(&quiet));
         if call.is_some() {
             self.figures.push((format!("{phase}: {DURATION}"), duration.as_secs_f64()));
