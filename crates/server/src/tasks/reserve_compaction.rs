@@ -33,6 +33,7 @@ pub async fn compact_while_full(server: Server) {
     let mut next_save = saved.is_some().then(now);
     let mut schedule =
         Schedule { samples: saved.unwrap_or_default(), compacted: first.compacted, ..Schedule::default() };
+    let mut has_warned = false;
     loop {
         let seen = observe(&server);
         let target = schedule.tick(now(), &seen);
@@ -42,8 +43,10 @@ pub async fn compact_while_full(server: Server) {
             }
         } else if next_save.is_none_or(|time| now() >= time) {
             next_save = Some(now() + SAVE_INTERVAL);
-            if let Err(error) = revision_times::save(shared, &schedule.samples, now()).await {
-                tracing::debug!(%error, "failed to save the times of revisions; a restart would delay the compaction");
+            if let Err(error) = revision_times::save(shared, &schedule.samples, now()).await
+                && !std::mem::replace(&mut has_warned, true)
+            {
+                tracing::warn!(%error, "failed to save the times of revisions; a restart would delay the compaction");
             }
         }
         if let Some(revision) = target {
@@ -69,7 +72,7 @@ struct Observation {
     revision: Revision,
     compacted: Option<Revision>,
     needs_compaction: bool,
-    /// Whether a store of Kubernetes is under the alarm, which fails liveness probes.
+    /// Whether the alarm stands in a store of Kubernetes. A liveness probe may then restart the member.
     may_be_restarted: bool,
     is_leader: bool,
 }

@@ -35,7 +35,8 @@ pub async fn load(shared: &Arc<Shared>, now: (Duration, Revision)) -> Option<Sam
     with_file(shared, read).await.ok().map(|text| parse(&text, now))
 }
 
-/// `now` is the present on the samples' clock, which differs from the wall clock once that has been set.
+/// Replaces the file. `now` is the current time on the samples' clock. They are converted to the wall clock, which may
+/// have been adjusted since the member started.
 pub async fn save(shared: &Arc<Shared>, samples: &Samples, now: Duration) -> io::Result<()> {
     let wall_now = shared.clock.unix_time();
     // Rounding up keeps a revision from seeming older than it is.
@@ -44,8 +45,9 @@ pub async fn save(shared: &Arc<Shared>, samples: &Samples, now: Duration) -> io:
     let text: String = samples.iter().map(line).collect();
     let write = move |disk: &dyn Disk, path: PathBuf| {
         let file = disk.open(&path, OpenMode::Create)?;
-        file.write_at(text.as_bytes(), 0)?;
-        file.set_len(text.len() as u64)
+        // A torn overwrite could pair an old time with a newer revision.
+        file.set_len(0)?;
+        file.write_at(text.as_bytes(), 0)
     };
     with_file(shared, write).await
 }
