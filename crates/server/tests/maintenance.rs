@@ -184,9 +184,12 @@ fn a_compaction_does_not_cancel_a_defragmentation_that_ends_the_reserve() {
             tokio::time::timeout(Duration::from_secs(60), server.hash()).await.unwrap().unwrap();
         }
         gate.open();
-        while server.metrics().disk.backend_defrag.get_sample_count() == 0 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let finished = async {
+            while server.metrics().disk.backend_defrag.get_sample_count() == 0 {
+                server.hash().await.unwrap();
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), finished).await.unwrap();
         server.put(put(0, 1)).await.unwrap();
         stop(member);
     });

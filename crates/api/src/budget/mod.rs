@@ -55,7 +55,8 @@ struct Total {
 enum Share {
     Short,
     Main,
-    /// For responses that must not wait, and copies of short ones. It reduces the main share, but a list beside it still counts as alone.
+    /// For responses that must not wait, and copies of short ones. It reduces the main share, but a list
+    /// beside it still counts as alone.
     Exempt,
 }
 

@@ -69,7 +69,7 @@ impl Space {
     }
 
     /// Returns whether at most 1 % of the quota is left before [`Level::Full`].
-    pub fn is_nearly_full(&self) -> bool {
+    pub fn is_near_alarm(&self) -> bool {
         self.quota_bytes.is_some_and(|quota| Level::of(self.used_bytes() + quota / 100, quota) == Level::Full)
     }
 
@@ -117,11 +117,11 @@ mod tests {
     }
 
     #[test]
-    fn a_store_is_nearly_full_from_109_percent() {
+    fn a_store_is_near_the_alarm_from_109_percent() {
         let space = Space::new(&Config { quota_backend_bytes: 1000, ..Config::single("m", "/".into()) });
         for (used_bytes, expected) in [(1089, false), (1090, true)] {
             space.set_file_bytes(used_bytes);
-            assert_eq!(space.is_nearly_full(), expected);
+            assert_eq!(space.is_near_alarm(), expected);
         }
     }
 }

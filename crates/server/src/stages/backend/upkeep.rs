@@ -28,6 +28,7 @@ const TRIAL_AFTER: Duration = Duration::from_secs(15 * 60);
 const CANCELLATIONS_PER_WARNING: u64 = 5;
 const GAIN_BYTES_MIN: u64 = 256 << 20;
 
+/// The reason for an automatic defragmentation. It decides which compactions cancel it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Purpose {
     /// Shrinks the file of a store that is below its quota.
@@ -35,7 +36,7 @@ enum Purpose {
     Routine,
     /// Ends the reserve or the alarm, by the estimate of the gaps.
     Remedy,
-    /// May end them, if the estimate is too low.
+    /// Has no expected gain, but ends the reserve if the estimate of the gaps is too low.
     Trial,
 }
 
@@ -48,7 +49,6 @@ pub struct Upkeep {
     next_trial: Duration,
     wants_defrag: Streak,
     in_reserve: Streak,
-    /// Of the running automatic defragmentation.
     purpose: Purpose,
     /// The running defragmentation is cancelled if less than this is free on its disk.
     spare_bytes: u64,
@@ -122,7 +122,7 @@ impl BackendStage {
             || match self.upkeep.purpose {
                 Purpose::Routine => self.shared.space.level() >= Level::Reserve,
                 Purpose::Remedy => false,
-                Purpose::Trial => self.shared.space.is_nearly_full() && !self.has_alarm(),
+                Purpose::Trial => self.shared.space.is_near_alarm() && !self.has_alarm(),
             };
         let obstacles = [
             (self.open_snapshots.any(), "a snapshot is being sent"),
@@ -149,9 +149,9 @@ impl BackendStage {
 
     fn defragment_when_worthwhile(&mut self, now: Duration) {
         let (stats, level) = (self.db.stats(), self.shared.space.level());
-        let is_full = level >= Level::Reserve;
+        let is_over_quota = level >= Level::Reserve;
         // Gaps count against the quota, so a full store could stay full although much of it has been deleted.
-        let gaps = if is_full { self.upkeep.gap_bytes } else { 0 };
+        let gaps = if is_over_quota { self.upkeep.gap_bytes } else { 0 };
         let (size, live) = (stats.size_bytes(), stats.live_bytes().saturating_sub(gaps));
         let quota = self.shared.config.quota().map(i64::unsigned_abs);
         let keeps_alarm = level >= Level::UpperReserve && self.has_alarm();
@@ -159,14 +159,14 @@ impl BackendStage {
             || self.upkeep.capacity.is_some_and(|capacity| cures_low_disk(capacity, size - live));
         let is_due =
             self.upkeep.wants_defrag.lasts(is_wanted, now, SETTLING_TIME) && now >= self.upkeep.next_defrag;
-        let may_have_gaps = is_full && self.shared.views.load().compact_revision().is_some();
+        let may_have_gaps = is_over_quota && self.shared.views.load().compact_revision().is_some();
         let is_trial_due =
             self.upkeep.in_reserve.lasts(may_have_gaps, now, TRIAL_AFTER) && now >= self.upkeep.next_trial;
         if !matches!(self.mode, Mode::Serving) {
             return;
         }
         let purpose = if is_due && self.compaction.is_none() {
-            if is_full { Purpose::Remedy } else { Purpose::Routine }
+            if is_over_quota { Purpose::Remedy } else { Purpose::Routine }
         } else if is_trial_due {
             // It waits for no compaction, because on a slow disk they may follow each other without a break.
             Purpose::Trial
@@ -196,7 +196,7 @@ fn is_worthwhile(size_bytes: u64, live_bytes: u64, quota_bytes: Option<u64>, kee
     let free_bytes = size_bytes - live_bytes;
     let gain_min = quota_bytes.map_or(GAIN_BYTES_MIN, |quota| GAIN_BYTES_MIN.min(quota / 20));
     let is_near_quota = quota_bytes.is_some_and(|quota| size_bytes > quota - quota / 10);
-    // A copy that lifts no limit would use up the hour's turn shortly before a compaction frees much more.
+    // A copy that ends neither the reserve nor the alarm would block a more useful one for an hour.
     let limit = if keeps_alarm { Level::UpperReserve } else { Level::Reserve };
     let is_small_enough = quota_bytes.is_none_or(|quota| Level::of(live_bytes, quota) < limit);
     is_small_enough && free_bytes >= gain_min && (free_bytes >= live_bytes || is_near_quota)
