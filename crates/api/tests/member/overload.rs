@@ -204,17 +204,19 @@ async fn an_unread_response_holds_room_until_it_is_cancelled() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_list_that_outgrows_its_estimate_waits_and_then_passes() {
-    let (running, kv) = filled(8 << 20).await;
-    // The holder copies its records, if they are not in memory anyway.
-    let holder = stalled_list(&running).await;
-    await_metric(&running, "held_bytes", |bytes| bytes > 2_000_000).await;
+    let (running, kv) = filled(24 << 20).await;
+    let copies = |count| txn(vec![Op::RequestRange(all()); count]);
+    // The holder copies its records, if they are not in memory anyway. It must exceed 4 MiB, because the copy of a
+    // shorter list never blocks another list.
+    let holder = unread(&running, "/etcdserverpb.KV/Txn", GRPC, framed(&copies(3))).await;
+    await_metric(&running, "held_bytes", |bytes| bytes > 6_000_000).await;
     // The lookup fits beside it, but the buffer for compressing does not.
     let gzip = CompressionEncoding::Gzip;
     let mut kv = kv.send_compressed(gzip).accept_compressed(gzip).max_decoding_message_size(usize::MAX);
-    let list = tokio::spawn(async move { kv.txn(txn([all(), all()].map(Op::RequestRange))).await });
-    await_metric(&running, "waiting_bytes", |bytes| bytes > 4_000_000).await;
+    let list = tokio::spawn(async move { kv.txn(copies(7)).await });
+    await_metric(&running, "waiting_bytes", |bytes| bytes > 14_000_000).await;
     drop(holder);
-    assert_eq!(list.await.unwrap().unwrap().into_inner().responses.len(), 2);
+    assert_eq!(list.await.unwrap().unwrap().into_inner().responses.len(), 7);
     running.end().await;
 }
 
