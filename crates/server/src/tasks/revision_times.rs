@@ -32,7 +32,14 @@ pub async fn load(shared: &Arc<Shared>, now: (Duration, Revision)) -> Option<Sam
         let len = disk.open(&path, OpenMode::ReadOnly)?.read_at(&mut bytes, 0)?;
         Ok(String::from_utf8_lossy(&bytes[..len]).into_owned())
     };
-    with_file(shared, read).await.ok().map(|text| parse(&text, now))
+    match with_file(shared, read).await {
+        Ok(text) => Some(parse(&text, now)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => {
+            tracing::warn!(%error, "failed to read member/{FILE_NAME}; a full store is compacted up to 5 minutes later");
+            None
+        }
+    }
 }
 
 /// Replaces the file. `now` is the current time on the samples' clock. They are converted to the wall clock, which may
