@@ -88,7 +88,10 @@ impl Copier {
             let now = clock.elapsed();
             pacer.load.observe(now, self.shared.raft.applied());
             let (pause, slice) = pacer.after_slice(now - slice_began);
-            thread::sleep(pause);
+            // Compactions wait for the copy, and a full store needs both.
+            if !self.shared.space.refuses_new_keys() {
+                thread::sleep(pause);
+            }
             slice_began = clock.elapsed();
             ControlFlow::Continue(slice)
         };
