@@ -53,7 +53,12 @@ impl<'a> ListCall<'a> {
         read: impl FnOnce(&Services, &View) -> Result<(Draft, T), Status> + Clone + Send + 'static,
     ) -> Result<(Message, T), Status> {
         let budget = &self.services.budget;
-        let Estimate { keys, mut bytes } = self.estimate(&view, queries).await?;
+        let newest_view = move || {
+            let view = self.services.server.view();
+            authorize().map(|()| view)
+        };
+        let (Estimate { keys, mut bytes }, view) = self.estimate(view, queries).await?;
+        let view = view.map_or_else(&newest_view, Ok)?;
         let room =
             if keys <= SMALL_KEYS_MAX { Some(budget.charge(bytes)) } else { budget.try_reserve(bytes) };
         let mut granted = room.zip(Some(view));
@@ -69,9 +74,7 @@ impl<'a> ListCall<'a> {
                     let deadline = *deadline.get_or_insert_with(|| wait_deadline(self.call.deadline));
                     let room =
                         budget.reserve(bytes, deadline).await.inspect_err(|_| self.log_refusal(bytes))?;
-                    let view = self.services.server.view();
-                    authorize()?;
-                    (room, view)
+                    (room, newest_view()?)
                 }
             };
             match self.attempt(view, keys, room, growth, read.clone()).await? {
@@ -91,23 +94,29 @@ impl<'a> ListCall<'a> {
         );
     }
 
-    async fn estimate(&self, view: &Arc<View>, queries: Vec<RangeQuery>) -> Result<Estimate, Status> {
+    /// Gives `view` back, unless the count had to queue.
+    async fn estimate(
+        &self,
+        view: Arc<View>,
+        queries: Vec<RangeQuery>,
+    ) -> Result<(Estimate, Option<Arc<View>>), Status> {
         // A stream must not await here, because it would pin `view` while its client is not reading.
         let page_keys_max = if self.stream.is_some() { usize::MAX } else { SHORT_KEYS_MAX };
         let is_slow = |query: &RangeQuery| {
-            past_revision(view, query).is_some() && query.selects_at_most() > page_keys_max
+            past_revision(&view, query).is_some() && query.selects_at_most() > page_keys_max
         };
         if !queries.iter().any(is_slow) {
-            return Ok(Estimate::count(view, &queries, page_keys_max));
+            return Ok((Estimate::count(&view, &queries, page_keys_max), Some(view)));
         }
         // Small reads of a past revision use the blocking threads too, and must not queue after long counts.
         let is_long = queries.iter().any(|query| is_slow(query) && view.count(&query.keys) > SHORT_KEYS_MAX);
-        let view = Arc::clone(view);
-        let count = move || Estimate::count(&view, &queries, page_keys_max);
+        let count = move |view: &View| Estimate::count(view, &queries, page_keys_max);
         if is_long {
-            Ok(lookup_pool::run(count).await?)
+            drop(view);
+            let server = self.services.server.clone();
+            Ok((lookup_pool::run(move || count(&server.view())).await?, None))
         } else {
-            spawn_blocking(count).await.map_err(join_error_status)
+            spawn_blocking(move || (count(&view), Some(view))).await.map_err(join_error_status)
         }
     }
 
