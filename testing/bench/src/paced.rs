@@ -40,6 +40,14 @@ impl Puts {
         self.skipped += other.skipped;
         self.refused += other.refused;
     }
+
+    /// Fails if no put succeeded, because the latencies would then be those of errors.
+    pub fn verify_some_passed(&self) -> Result<(), Failure> {
+        if self.refused > 0 && (self.refused + self.skipped) as usize == self.scheduled {
+            return fail(format!("all {} puts were refused", self.refused));
+        }
+        Ok(())
+    }
 }
 
 pub fn margin(plan: &Plan) -> Duration {
@@ -82,6 +90,7 @@ pub fn puts_during<T: Send>(
     std::thread::scope(|scope| {
         let job = scope.spawn(job);
         let puts = send_until(&mut pool, puts, per_second, || job.is_finished())?;
+        puts.verify_some_passed()?;
         Ok((join(job)?, puts))
     })
 }
@@ -134,9 +143,6 @@ pub fn send_until(
         if !is_sending && !has_received {
             return fail(format!("{pending} puts got no response within {PATIENCE:?}"));
         }
-    }
-    if refused > 0 && (refused + skipped) as usize == next {
-        return fail(format!("all {refused} puts were refused"));
     }
     Ok(Puts { latencies, longest, scheduled: next, skipped, refused })
 }

@@ -71,6 +71,8 @@ pub fn compare(
             }
         };
         paced::join(job)?;
+        on_busy.puts.verify_some_passed()?;
+        on_quiet.puts.verify_some_passed()?;
         Ok(Comparison { busy: on_busy.puts, quiet: on_quiet.puts, duration })
     })
 }
