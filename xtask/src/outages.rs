@@ -1,12 +1,13 @@
 //! `cargo xtask outages`: a member in trouble names the cause and the remedy; see `testing/outages`.
 //!
-//! Builds our programs, unless `--ours` names a folder with `etcd`, `etcdctl` and `etcdutl`.
+//! Builds our programs, unless `--ours` names a folder with `etcd`, `etcdctl` and `etcdutl`. `--etcd` names
+//! Go's programs; the default is the result of `cargo xtask peers etcd-3.7`.
 
-use crate::{Command, Failure, shell};
+use crate::{Command, Failure, peers, shell};
 
 pub const COMMAND: Command = Command {
     name: "outages",
-    about: "cause outages, read the logs and follow their advice [--ours DIR] [--out DIR] [names]",
+    about: "cause outages, read the logs and follow their advice [--ours DIR] [--etcd DIR] [--out DIR] [names]",
     run: outages,
 };
 
@@ -14,6 +15,9 @@ fn outages(arguments: &[String]) -> Result<(), Failure> {
     let mut run = shell::harness("outages")?;
     if !arguments.iter().any(|argument| argument == "--ours") {
         run.arg("--ours").arg(shell::ours()?);
+    }
+    if !arguments.iter().any(|argument| argument == "--etcd") {
+        run.arg("--etcd").arg(peers::built("etcd-3.7")?);
     }
     shell::run("outages", run.current_dir(std::env::current_dir()?).args(arguments))
 }

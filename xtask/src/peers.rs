@@ -80,6 +80,12 @@ pub fn folder(name: &str) -> PathBuf {
     root().join(".peers").join(name)
 }
 
+/// Builds a peer's programs unless they are up to date, and returns their folder.
+pub fn built(name: &str) -> Result<PathBuf, Failure> {
+    peers(&[name.to_owned()])?;
+    Ok(folder(name))
+}
+
 fn build(peer: &Peer) -> Result<(), Failure> {
     let source = root().join("testing").join("interop").join(peer.name);
     let target = folder(peer.name);

@@ -1,8 +1,10 @@
 //! Causes outages on real clusters, reads the logs as an operator would, and follows their advice.
 //!
-//! Usage: `outages --ours DIR [--out DIR] [scenario…]`. All scenarios run concurrently, at default timeouts.
+//! Usage: `outages --ours DIR --etcd DIR [--out DIR] [scenario…]`. All scenarios run concurrently, at default
+//! timeouts. `--etcd` holds Go's programs, on which the scenarios that use `beside_etcd` run too.
 //! `--out` receives the last lines of the log of each outage.
 
+mod beside_etcd;
 mod certificates;
 mod disks;
 mod evidence;
@@ -22,26 +24,34 @@ use support::failure::{During, Outcome, fail};
 
 type Scenario = (&'static str, fn(&Site) -> Outcome);
 
+const SCENARIOS: &[&[Scenario]] = &[
+    certificates::SCENARIOS,
+    disks::SCENARIOS,
+    peers::SCENARIOS,
+    space::SCENARIOS,
+    starts::SCENARIOS,
+];
+
 /// The programs and directories of one scenario.
 #[derive(Clone)]
 pub struct Site {
     name: &'static str,
     programs: PathBuf,
+    etcd_programs: PathBuf,
     fault_library: PathBuf,
     dir: PathBuf,
     out: Option<PathBuf>,
 }
 
 fn main() -> Outcome {
-    let all =
-        [disks::SCENARIOS, space::SCENARIOS, peers::SCENARIOS, certificates::SCENARIOS, starts::SCENARIOS]
-            .concat();
-    let (mut programs, mut out, mut chosen) = (None, None, Vec::new());
+    let all = SCENARIOS.concat();
+    let (mut programs, mut etcd_programs, mut out, mut chosen) = (None, None, None, Vec::new());
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         let mut dir = || std::path::absolute(arguments.next().unwrap_or_default()).during(&argument);
         match (argument.as_str(), all.iter().find(|(name, _)| *name == argument)) {
             ("--ours", _) => programs = Some(dir()?),
+            ("--etcd", _) => etcd_programs = Some(dir()?),
             ("--out", _) => out = Some(dir()?),
             (_, Some(scenario)) => chosen.push(*scenario),
             (_, None) => {
@@ -51,6 +61,7 @@ fn main() -> Outcome {
         }
     }
     let Some(programs) = programs else { return fail("--ours is missing") };
+    let Some(etcd_programs) = etcd_programs else { return fail("--etcd is missing") };
     let scratch = tempfile::tempdir()?;
     let fault_library = build_fault_library(scratch.path())?;
     let mut running = Vec::new();
@@ -58,7 +69,8 @@ fn main() -> Outcome {
         let (programs, fault_library) = (programs.clone(), fault_library.clone());
         // The path appears in the logs, so it must not name the cause.
         let dir = scratch.path().join(running.len().to_string());
-        let site = Site { name, programs, fault_library, dir, out: out.clone() };
+        let etcd_programs = etcd_programs.clone();
+        let site = Site { name, programs, etcd_programs, fault_library, dir, out: out.clone() };
         running.push(thread::spawn(move || passes(scenario, &site)));
     }
     match running.into_iter().map(|thread| thread.join()).filter(|end| !matches!(end, Ok(true))).count() {
