@@ -120,7 +120,7 @@ pub(crate) fn start(config: ApiConfig) -> Running {
     });
     router.unary("etcdserverpb.Maintenance", "Status", |_, _: StatusRequest| async move {
         Ok(Message::encode(&proto::etcdserverpb::StatusResponse {
-            version: "3.7.4".into(),
+            version: "3.7.5".into(),
             ..Default::default()
         }))
     });
@@ -301,13 +301,13 @@ async fn an_old_clients_authority_is_served() {
         }
         socket.write_all(&bytes).await.unwrap();
         let mut answer = Vec::new();
-        while answer.windows(5).filter(|window| window == b"3.7.4").count() < 2 {
+        while answer.windows(5).filter(|window| window == b"3.7.5").count() < 2 {
             assert_ne!(socket.read_buf(&mut answer).await.unwrap(), 0, "connection closed: {answer:?}");
         }
     }
 }
 
-/// Compat: while etcd 3.7.4 loads its data, client connections wait and probes are refused.
+/// Compat: while etcd 3.7.5 loads its data, client connections wait and probes are refused.
 #[tokio::test]
 async fn a_metrics_listener_refuses_connections_until_served() {
     let dir = tempfile::tempdir().unwrap();

@@ -41,7 +41,7 @@ fn version_is_four_lines_on_stdout() {
     assert_eq!(output.status.code(), Some(0));
     let lines: Vec<String> = text(&output.stdout).lines().map(str::to_owned).collect();
     assert_eq!(lines.len(), 4);
-    assert_eq!(lines[0], "etcd Version: 3.7.4");
+    assert_eq!(lines[0], "etcd Version: 3.7.5");
     assert!(lines[1].starts_with("Git SHA: ") && lines[2].starts_with("Go Version: rustc "));
     assert!(lines[3].starts_with("Go OS/Arch: linux/"));
 }
@@ -229,7 +229,7 @@ fn a_member_is_ready_serves_and_ends_by_the_signal() {
     running.process.signal(Signal::CONT).expect("the process is paused");
     assert!(running.get("/health").ends_with(r#"{"health":"true","reason":""}"#));
     assert!(running.get("/metrics").contains("\netcd_server_heartbeat_send_failures_total 0\n"));
-    assert!(running.get("/version").contains(r#""etcdserver":"3.7.4""#));
+    assert!(running.get("/version").contains(r#""etcdserver":"3.7.5""#));
     assert!(running.dir.path().join("data/member/wal").is_dir());
     let (signal, log) = running.end(Signal::TERM);
     assert_eq!(signal, Some(Signal::TERM.as_raw()), "{}", log.join("\n"));

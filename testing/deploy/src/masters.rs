@@ -26,7 +26,7 @@ pub fn run(options: &Options) -> Result<(), String> {
         fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))
     };
     let shipped = Shipped { unit: read("etcd.service")?, env: read("cluster.env")? };
-    let reference = options.peer("etcd 3.7.4", "3.7");
+    let reference = options.peer("etcd 3.7.5", "3.7");
     compare(&run_side(&reference, &shipped)?, &run_side(&options.ours(), &shipped)?)
 }
 

@@ -32,7 +32,7 @@ struct Place {
 pub fn suite(options: &Options) -> Result<(), String> {
     let unit = fs::read_to_string(options.root.join("deploy").join("etcd.service"));
     let unit = unit.map_err(|error| format!("deploy/etcd.service: {error}"))?;
-    compare(&check(&options.peer("etcd 3.7.4", "3.7"), &unit)?, &check(&options.ours(), &unit)?)
+    compare(&check(&options.peer("etcd 3.7.5", "3.7"), &unit)?, &check(&options.ours(), &unit)?)
 }
 
 fn check(side: &Side, unit: &str) -> Result<Transcript, String> {

@@ -33,7 +33,7 @@ const STORED: [(&str, &str); 3] = [("kubeadm-1.20", "3.5"), ("kubeadm-1.30", "3.
 const LOAD_INTERVAL: Duration = Duration::from_millis(50);
 
 pub fn run(options: &Options) -> Result<(), String> {
-    let (etcd, ours) = (options.peer("etcd 3.7.4", "3.7"), options.ours());
+    let (etcd, ours) = (options.peer("etcd 3.7.5", "3.7"), options.ours());
     both(options, GENERATED, &etcd, &ours)?;
     for (manifest, release) in STORED {
         // etcd 3.7 has removed flags that these manifests use, so compare with an older release.

@@ -18,7 +18,7 @@ const PKI: &str = "/etc/etcd/pki";
 pub fn run(options: &Options) -> Result<(), String> {
     let unit = fs::read_to_string(options.root.join("deploy").join("etcd.service"));
     let unit = unit.map_err(|error| format!("deploy/etcd.service: {error}"))?;
-    let reference = options.peer("etcd 3.7.4", "3.7");
+    let reference = options.peer("etcd 3.7.5", "3.7");
     compare(&in_machine(&reference, &unit)?, &in_machine(&options.ours(), &unit)?)
 }
 

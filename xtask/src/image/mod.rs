@@ -17,7 +17,7 @@ pub const COMMAND: Command = Command {
 /// kubeadm appends `/etcd` to its `imageRepository`.
 const REPOSITORY: &str = "localhost/kelson/etcd";
 /// kubeadm reads etcd's version from the tag.
-const TAG: &str = "3.7.4-0";
+const TAG: &str = "3.7.5-0";
 
 fn image(arguments: &[String]) -> Result<(), Failure> {
     let (mut ready, mut out) = (None, std::path::absolute(shell::target().join("image"))?);

@@ -301,7 +301,7 @@ async fn cluster_maintenance_and_health_services() {
     let status = maintenance.status(StatusRequest::default()).await.unwrap().into_inner();
     assert_eq!(
         (&status.version[..], status.leader, &status.errors[..]),
-        ("3.7.4", list.members[0].id, &[][..])
+        ("3.7.5", list.members[0].id, &[][..])
     );
     assert!(status.db_size > 0 && status.downgrade_info.is_some());
     assert_eq!(status.db_size_quota, 2 << 30);
@@ -374,7 +374,7 @@ async fn http_routes() {
         3
     );
     let version: serde_json::Value = serde_json::from_str(body(&running.get("/version").await)).unwrap();
-    assert_eq!(version["etcdserver"], "3.7.4");
+    assert_eq!(version["etcdserver"], "3.7.5");
     assert_eq!(version["etcdcluster"], "3.7.0");
     let vars: serde_json::Value = serde_json::from_str(body(&running.get("/debug/vars").await)).unwrap();
     assert_eq!(vars["raft.status"]["raftState"], "StateLeader");

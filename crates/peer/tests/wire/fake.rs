@@ -159,7 +159,7 @@ impl Identity {
             from: MemberId(from),
             to: to.id(),
             cluster_id: to.server().cluster_id(),
-            version: "3.7.4".to_owned(),
+            version: "3.7.5".to_owned(),
             min_version: "3.0.0".to_owned(),
             urls: "http://127.0.0.1:1".to_owned(),
         }
@@ -244,7 +244,7 @@ impl FakePeer {
     /// Accepts the next request for a stream of this kind and sends the response head.
     pub async fn accept_stream(&self, kind: &str) -> (Line, HttpMessage) {
         let (mut line, request) = self.accept_request(&format!("GET /raft/stream/{kind}/")).await;
-        line.write(b"HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.4\r\nTransfer-Encoding: chunked\r\n\r\n").await;
+        line.write(b"HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.5\r\nTransfer-Encoding: chunked\r\n\r\n").await;
         (line, request)
     }
 }

@@ -25,7 +25,7 @@ fn messages_of_a_stream_reach_raft_and_are_answered() {
         let (cluster, other) = (sender.cluster_id.to_string(), sender.from.to_string());
         for (name, value) in [
             ("X-Server-From", own.as_str()),
-            ("X-Server-Version", "3.7.4"),
+            ("X-Server-Version", "3.7.5"),
             ("X-Min-Cluster-Version", "3.0.0"),
             ("X-Etcd-Cluster-ID", &cluster),
             ("X-Raft-To", &other),

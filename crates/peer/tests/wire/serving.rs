@@ -152,7 +152,7 @@ fn truncated_or_malformed_snapshots_are_rejected() {
             "/raft/snapshot",
             &[
                 ("X-Server-From", &from),
-                ("X-Server-Version", "3.7.4"),
+                ("X-Server-Version", "3.7.5"),
                 ("X-Min-Cluster-Version", "3.0.0"),
                 ("X-Etcd-Cluster-ID", &cluster),
                 ("Content-Length", "1000000"),
@@ -220,7 +220,7 @@ fn a_newer_stream_ends_the_older_one() {
         let caller = Identity::of(other.0, &member);
         let mut older = caller.open(&member.address, "message").await;
         let answer = older.receive().await.expect("an answer");
-        assert_eq!((answer.status(), answer.header("X-Server-Version")), (200, Some("3.7.4")));
+        assert_eq!((answer.status(), answer.header("X-Server-Version")), (200, Some("3.7.5")));
         let mut newer = caller.open(&member.address, "message").await;
         assert_eq!(newer.receive().await.expect("an answer").status(), 200);
         while older.read_chunk().await.is_some() {}

@@ -29,7 +29,7 @@ pub fn run(options: &Options, distribution: &'static str) -> Result<(), String> 
     host.run("etcdctl put by/etcd 1")?;
 
     host.run(&start(KELSON))?;
-    host.prints(&verify, "3.7.4")?;
+    host.prints(&verify, "3.7.5")?;
     host.run("etcdctl put by/kelson 2")?;
     wait_for_storage("3.7")?;
 

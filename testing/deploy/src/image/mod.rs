@@ -20,7 +20,7 @@ use crate::shell::succeed;
 
 pub const INSIDE: &str = "--image-inside-namespaces";
 
-const NAME: &str = "localhost/kelson/etcd:3.7.4-0";
+const NAME: &str = "localhost/kelson/etcd:3.7.5-0";
 /// Files in the suite's working directory.
 const ARCHIVE: &str = "kelson-image.tar";
 const LAYOUT: &str = "layout";

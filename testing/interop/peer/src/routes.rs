@@ -267,7 +267,7 @@ fn peer_headers(cluster: &Cluster, from: MemberId) -> Vec<(String, String)> {
     let header = |name: &str, value: String| (name.to_owned(), value);
     vec![
         header("X-Server-From", from.to_string()),
-        header("X-Server-Version", "3.7.4".to_owned()),
+        header("X-Server-Version", "3.7.5".to_owned()),
         header("X-Min-Cluster-Version", "3.0.0".to_owned()),
         header("X-Etcd-Cluster-ID", cluster.cluster_id.clone()),
         header("X-Raft-To", cluster.own.to_string()),

@@ -48,7 +48,7 @@ pub fn table(gaps: &[Gap]) -> String {
 pub fn side_by_side(reference: &[Gap], ours: &[Gap]) -> String {
     let mut lines = vec![format!(
         "{:44} {:>11} {:>8}   {:>13} {:>8}",
-        "fault", "etcd 3.7.4", "Kelson", "longest: etcd", "Kelson"
+        "fault", "etcd 3.7.5", "Kelson", "longest: etcd", "Kelson"
     )];
     for gap in reference {
         let other = ours.iter().find(|other| other.fault == gap.fault);
