@@ -1,7 +1,22 @@
-//! The next step for the operator after an error that ends the process. It is logged as the field `help`, so the
-//! error itself keeps etcd's text.
+//! The title of each error that ends the process, and the next step for the operator. The step is logged as the
+//! field `help`, so the error itself keeps etcd's text.
 
-use server::{BootError, Config};
+use server::{BootError, Config, Failure, FailureKind, Machine, MemberId, Repair};
+
+/// Compat: etcd's title for a start that fails because of its flags, its ports or the other members. Scripts and
+/// searches match it.
+pub const START_FAILED: &str = "discovery failed";
+
+pub const CHECK_SETTINGS: &str =
+    "correct the setting that the error names, and start again; etcd --help describes the flags";
+pub const CHECK_LIMITS: &str = "the system refused a resource: check ulimit -a, and TasksMax, LimitNOFILE and \
+                                SystemCallFilter in the systemd unit, then start again";
+pub const REPORT_BUG: &str = "start the member again. If it stops here again, keep a copy of its data directory, \
+                              and report this log as a bug in Kelson";
+const CHECK_DISK: &str = "check the path that the error names, and its disk (findmnt, df -h, dmesg), then start \
+                          again. Delete no files of the data directory";
+const UPGRADE: &str = "the cluster is newer than this program: start the release that the other members run. To go \
+                       back a release, first run etcdctl downgrade enable";
 
 /// Parts of error texts, in lower case, each with its advice. The first match counts. The texts are stable: they
 /// come from the system or from etcd.
@@ -10,12 +25,6 @@ const BY_TEXT: &[(&[&str], &str)] = &[
         &["no space left on device", "disk quota exceeded"],
         "the disk is full: find it with df -h, free space or enlarge it, and start again. Delete no files of the \
          data directory",
-    ),
-    (
-        &["input/output error", "read-only file system"],
-        "the disk has failed or is mounted read-only: see dmesg, repair it, and start again. If it is lost: etcdctl \
-         member remove, etcdctl member add, then start on a new disk with the printed values. Without a healthy \
-         majority of other members: etcdutl snapshot restore",
     ),
     (
         &["address already in use"],
@@ -50,11 +59,6 @@ const BY_TEXT: &[(&[&str], &str)] = &[
          systemd unit",
     ),
     (
-        &["member count is unequal", "no match found for existing member"],
-        "--initial-cluster must list exactly the members that etcdctl member list shows, this one included: run \
-         etcdctl member add first, and start with the values that it prints",
-    ),
-    (
         &["cannot fetch cluster info from peer urls"],
         "--initial-cluster-state existing joins a running cluster: start its members, and check their peer URLs in \
          --initial-cluster and the --peer-… TLS flags. Only if no member has ever run, use --initial-cluster-state new",
@@ -78,39 +82,123 @@ const BY_TEXT: &[(&[&str], &str)] = &[
          --peer-key-file. A configuration file calls them cert-file and key-file, inside client-transport-security \
          or peer-transport-security; look above for ignored keys",
     ),
+    (&["invalid downgrade"], UPGRADE),
     (
-        &["there is no write-ahead log in"],
-        "delete nothing yet: check that --wal-dir is the same as before, and that its disk is mounted (findmnt). If \
-         the log is lost: etcdctl member remove, etcdctl member add, then start with an empty data directory and \
-         the printed values. Without a healthy majority of other members, the database file may be the newest copy \
-         of the data: restore from it with etcdutl snapshot restore --skip-hash-check",
+        &["v2 http proxy"],
+        "--data-dir belongs to a proxy of etcd 3.5 or older: choose another directory. etcd gateway and etcd \
+         grpc-proxy replace that proxy",
     ),
 ];
 
-/// Returns the advice for an error that is known only by its text.
-pub fn for_text(error: &str) -> Option<String> {
-    let error = error.to_lowercase();
-    let found = BY_TEXT.iter().find(|(parts, _)| parts.iter().any(|part| error.contains(part)));
-    found.map(|(_, help)| (*help).to_owned())
+/// The message and the field `help` of a fatal line.
+pub struct Advice {
+    pub title: &'static str,
+    pub help: String,
 }
 
-pub fn for_boot(error: &BootError, config: &Config) -> Option<String> {
-    for_text(&error.to_string()).or_else(|| match error {
-        BootError::AlreadyBootstrapped(id) => Some(format!(
-            "this member has run before, but its data is not in {}. If that is the right directory and its disk is \
-             mounted, the member must join as a new one: {}",
-            config.data_dir.display(),
-            config.steps_to_replace(id)
-        )),
-        BootError::Io { .. }
-        | BootError::Config(_)
-        | BootError::Wal(wal::Error::Io { .. } | wal::Error::ForeignFile { .. }) => None,
-        BootError::Wal(_) | BootError::File { .. } | BootError::Data(_) | BootError::Corrupt(_) => Some(format!(
-            "if the data is damaged, keep a copy of it. With a healthy majority of other members, look up this \
-             member's ID in etcdctl member list, {}. Without one: etcdutl snapshot restore",
-            config.steps_to_replace("ID")
-        )),
-    })
+impl Advice {
+    pub fn new(title: &'static str, help: impl Into<String>) -> Advice {
+        Advice { title, help: help.into() }
+    }
+}
+
+/// Returns the advice for an error that is known only by its text. `otherwise` is the help for an unknown text.
+pub fn for_text(title: &'static str, error: &str, otherwise: &str) -> Advice {
+    Advice::new(title, known_help(error, Machine::unknown(), None).unwrap_or_else(|| otherwise.to_owned()))
+}
+
+/// Returns the help for a known error text of the member `id` on `machine`.
+fn known_help(error: &str, machine: Machine, id: Option<MemberId>) -> Option<String> {
+    let error = error.to_lowercase();
+    let has_any = |parts: &[&str]| parts.iter().any(|part| error.contains(part));
+    if has_any(&["member count is unequal", "no match found for existing member"]) {
+        return Some(format!(
+            "--initial-cluster must list exactly the members that etcdctl member list shows, this one included. If \
+             this member is not listed yet: {}",
+            Repair::Join(machine)
+        ));
+    }
+    let replace = &Repair::Replace { id, machine };
+    if has_any(&["input/output error", "read-only file system"]) {
+        return Some(format!(
+            "the disk has failed or is mounted read-only: see dmesg, repair it, and start again. If it is lost, {}",
+            replace_or_restore(replace)
+        ));
+    }
+    if has_any(&["there is no write-ahead log in"]) {
+        return Some(format!(
+            "delete nothing yet: check that --wal-dir is the same as before, and that its disk is mounted (findmnt). \
+             If the log is lost, {}. The database file may be newer than any backup, and can be restored with \
+             --skip-hash-check",
+            replace_or_restore(replace)
+        ));
+    }
+    BY_TEXT.iter().find(|(parts, _)| has_any(parts)).map(|(_, help)| (*help).to_owned())
+}
+
+fn replace_or_restore(replace: &Repair) -> String {
+    format!(
+        "replace this member: {replace}. Without a healthy majority of other members: {}",
+        Repair::Restore
+    )
+}
+
+fn replacement(config: &Config, id: Option<MemberId>) -> Repair {
+    Repair::Replace { id, machine: config.machine() }
+}
+
+pub fn for_boot(error: &BootError, config: &Config) -> Advice {
+    let replace = replacement(config, None);
+    let damaged =
+        || format!("if the data is damaged, keep a copy of it, and {}", replace_or_restore(&replace));
+    let (title, otherwise) = match error {
+        BootError::AlreadyBootstrapped(id) => return Advice::new(START_FAILED, lost_data(config, *id)),
+        BootError::Config(_) => (START_FAILED, CHECK_SETTINGS.to_owned()),
+        BootError::Io { .. } => ("failed to start the member", CHECK_DISK.to_owned()),
+        // Compat: these two titles are etcd's.
+        BootError::Wal(
+            wal::Error::Io { .. } | wal::Error::Locked { .. } | wal::Error::ForeignFile { .. },
+        ) => ("failed to open WAL", CHECK_DISK.to_owned()),
+        BootError::File { .. } => ("failed to open database", damaged()),
+        BootError::Wal(_) => ("the write-ahead log is damaged", damaged()),
+        BootError::Data(_) => ("the data directory cannot be used", damaged()),
+        BootError::Corrupt(_) => ("the initial corruption check failed", damaged()),
+    };
+    Advice::new(title, known_help(&error.to_string(), config.machine(), None).unwrap_or(otherwise))
+}
+
+/// Returns the advice for a failure of the running member `id`.
+pub fn for_failure(failure: &Failure, config: &Config, id: MemberId) -> Advice {
+    let replace = replacement(config, Some(id));
+    let if_it_recurs =
+        |first: &str| format!("{first}. If it stops here again, {}", replace_or_restore(&replace));
+    let (title, otherwise) = match failure.kind {
+        FailureKind::LostData { listed_as } => {
+            return Advice::new("this member has lost data", lost_data(config, listed_as));
+        }
+        FailureKind::Log => ("failed to write the write-ahead log", CHECK_DISK.to_owned()),
+        FailureKind::Database => {
+            ("failed to use the database file", if_it_recurs("check the disk with dmesg, and start again"))
+        }
+        FailureKind::Apply => (
+            "failed to apply a committed entry",
+            if_it_recurs("check that no other member runs a newer release, and start again"),
+        ),
+        FailureKind::Snapshot => {
+            ("failed to install a snapshot", if_it_recurs("read the leader's log, and start again"))
+        }
+        FailureKind::ClusterTooNew => ("the cluster is too new for this release", UPGRADE.to_owned()),
+    };
+    Advice::new(title, known_help(&failure.error, config.machine(), Some(id)).unwrap_or(otherwise))
+}
+
+fn lost_data(config: &Config, listed_as: MemberId) -> String {
+    format!(
+        "this member has run before, but {} lacks the data that its cluster relies on. Check that this is the right \
+         directory, and that its disk is mounted. If the data is lost, {}",
+        config.data_dir.display(),
+        replace_or_restore(&replacement(config, Some(listed_as)))
+    )
 }
 
 #[cfg(test)]
@@ -134,8 +222,8 @@ mod tests {
             ("bind: cannot assign requested address".to_owned(), "ip address"),
             ("incompatible with current running cluster".to_owned(), "etcdctl endpoint status"),
         ] {
-            assert!(for_text(&error).is_some_and(|help| help.contains(expected)), "{error}");
+            assert!(for_text("", &error, "").help.contains(expected), "{error}");
         }
-        assert_eq!(for_text("another error"), None);
+        assert_eq!(for_text("", "another error", "otherwise").help, "otherwise");
     }
 }

@@ -10,6 +10,7 @@ use golang::system_error;
 use settings::Settings;
 use wal::Presence;
 
+use crate::advice::{self, Advice};
 use crate::log;
 use crate::logging::{self, Level};
 use crate::member_config::MemberData;
@@ -37,13 +38,12 @@ pub fn inspect(settings: &mut Settings) {
             "data-dir" => dir,
             "dir-type" => "empty"
         ),
-        Err(error) => logging::fatal(
-            "failed to list data directory",
-            &[
-                ("dir", dir.as_str().into()),
-                ("error", format!("open {dir}: {}", system_error::reason(&error)).into()),
-            ],
-        ),
+        Err(error) => {
+            let error = format!("open {dir}: {}", system_error::reason(&error));
+            let otherwise = "set --data-dir to a directory, and check that its disk is mounted (findmnt)";
+            let advice = advice::for_text("failed to list data directory", &error, otherwise);
+            logging::fatal(advice, &[("dir", dir.as_str().into()), ("error", error.into())])
+        }
     }
 }
 
@@ -68,7 +68,13 @@ fn holds_member(dir: &Path) -> io::Result<bool> {
         );
     }
     match (has("member"), has("proxy")) {
-        (true, true) => logging::fatal("invalid datadir; both member and proxy directories exist", &[]),
+        (true, true) => {
+            let help = format!(
+                "move {} away: it belongs to a proxy of etcd 3.5 or older",
+                dir.join("proxy").display()
+            );
+            logging::fatal(Advice::new("invalid datadir; both member and proxy directories exist", help), &[])
+        }
         // Compat: etcd panics on a data directory of the v2 proxy.
         (false, true) => panic!("v2 http proxy has already been deprecated in 3.6"),
         (member, false) => Ok(member),

@@ -8,6 +8,7 @@ use settings::command_line::Stop;
 use settings::{Host, LoadError, Settings, environment, validation};
 use transport::redact;
 
+use crate::advice::Advice;
 use crate::logging::{self, Level};
 use crate::{help, log, version};
 
@@ -53,7 +54,10 @@ fn text_to_log(error: LoadError) -> Result<String, Exit> {
             Err(Exit(0))
         }
         LoadError::Shadowed(variable) => logging::fatal(
-            "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))",
+            Advice::new(
+                "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))",
+                format!("unset {variable}, or remove its flag; under systemd, systemctl cat etcd shows both"),
+            ),
             &[("environment-variable", variable.into())],
         ),
         LoadError::BadUrl(text) => {

@@ -23,7 +23,7 @@ use tracing::field::{Field, Visit};
 use tracing::span;
 use tracing::subscriber::Interest;
 
-use crate::advice;
+use crate::advice::{self, Advice};
 use line::{Caller, Record};
 use retries::Retries;
 use sampling::Sampler;
@@ -93,22 +93,28 @@ impl Logger {
     }
 }
 
-/// Logs at level `fatal` and ends the process with exit code 1. Adds the field `help` if the field `error` has a
-/// known remedy.
+/// Logs at level `fatal` and ends the process with exit code 1.
 #[track_caller]
-pub fn fatal(message: &str, fields: &[(&str, Value)]) -> ! {
+pub fn fatal(advice: Advice, fields: &[(&str, Value)]) -> ! {
     let location = std::panic::Location::caller();
-    let field = |name| fields.iter().find(|(key, _)| *key == name).and_then(|(_, value)| value.as_str());
-    let help = field("error").filter(|_| field("help").is_none()).and_then(advice::for_text);
-    let mut fields: Vec<(String, Value)> =
-        fields.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect();
-    fields.extend(help.map(|help| ("help".to_owned(), help.into())));
-    let caller = Caller { file: location.file(), line: location.line() };
-    current().write(&Record { level: Level::Fatal, logger: None, caller, message, fields: &fields });
+    write_fatal(Caller { file: location.file(), line: location.line() }, advice, fields);
     std::process::exit(1);
 }
 
-/// Installs a hook that logs a panic as one record and exits with code 2, like a Go panic.
+/// Calls [`fatal`] with the advice for the text of `error`, or else with the help `otherwise`.
+#[track_caller]
+pub fn fatal_error(title: &'static str, error: &str, otherwise: &str) -> ! {
+    fatal(advice::for_text(title, error, otherwise), &[("error", error.into())])
+}
+
+fn write_fatal(caller: Caller<'_>, Advice { title, help }: Advice, fields: &[(&str, Value)]) {
+    let mut fields: Vec<(String, Value)> =
+        fields.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect();
+    fields.push(("help".to_owned(), help.into()));
+    current().write(&Record { level: Level::Fatal, logger: None, caller, message: title, fields: &fields });
+}
+
+/// Installs a hook that logs a panic with its stack, then a fatal line with advice, and exits with code 2, like a Go panic.
 pub fn install_panic_hook() {
     std::panic::set_hook(Box::new(|panic| {
         let message = match (panic.payload().downcast_ref::<&str>(), panic.payload().downcast_ref::<String>())
@@ -126,6 +132,8 @@ pub fn install_panic_hook() {
         let fields = [("thread".to_owned(), thread.into()), ("stacktrace".to_owned(), stack.into())];
         let record = Record { level: Level::Panic, logger: None, caller, message: &message, fields: &fields };
         current().write(&record);
+        let advice = advice::for_text("stopped by a panic", &message, advice::REPORT_BUG);
+        write_fatal(caller, advice, &[("error", message.as_str().into())]);
         std::process::exit(2);
     }));
 }

@@ -9,7 +9,7 @@ use api::{BindError, Edge};
 use disk::{Disk, RealDisk};
 use golang::system_error;
 use peer::PeerNetwork;
-use server::{BootError, Config, Environment, Member, Metrics, Server, StopReason};
+use server::{BootError, Config, Environment, Member, Metrics, Repair, Server, StopReason};
 use settings::Settings;
 use settings::feature_gates::{GATES, Stage};
 use tokio::runtime::Handle;
@@ -33,15 +33,16 @@ use crate::{advice, banner, certificates, default_host, discovery, notify};
 const BLOCKING_THREADS_MAX: usize = 16;
 const FOR_EVER: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// Compat: etcd logs this message for every failed start, whatever the cause.
-const START_FAILED: &str = "discovery failed";
-
 /// Runs the member until it stops. Does not return if a signal stops it.
 pub fn run(mut settings: Settings) -> ExitCode {
     raise_descriptor_limit();
     let immediate_exit =
         signals::ignore_others().and_then(|()| ImmediateExit::begin()).unwrap_or_else(|error| {
-            logging::fatal("failed to handle signals", &[("error", system_error::reason(&error).into())])
+            logging::fatal_error(
+                "failed to handle signals",
+                &system_error::reason(&error),
+                advice::CHECK_LIMITS,
+            )
         });
     default_host::apply(&mut settings);
     data_dir::inspect(&mut settings);
@@ -53,9 +54,11 @@ pub fn run(mut settings: Settings) -> ExitCode {
         .build();
     let runtime = match building {
         Ok(runtime) => runtime,
-        Err(error) => {
-            logging::fatal("failed to start threads", &[("error", system_error::reason(&error).into())])
-        }
+        Err(error) => logging::fatal_error(
+            "failed to start threads",
+            &system_error::reason(&error),
+            advice::CHECK_LIMITS,
+        ),
     };
     match runtime.block_on(run_member(settings, immediate_exit)) {
         End::Signal(signal) => signal.end(),
@@ -87,7 +90,7 @@ async fn run_member(mut settings: Settings, immediate_exit: ImmediateExit) -> En
 
     let (stop, stopping) = watch::channel(false);
     if let Err(error) = peers.serve(server.clone()) {
-        logging::fatal("listener failed", &[("error", system_error::reason(&error).into())]);
+        logging::fatal_error("listener failed", &system_error::reason(&error), advice::CHECK_LIMITS);
     }
     let (is_ready, ready) = oneshot::channel::<()>();
     let serves_when_ready = async move {
@@ -106,13 +109,15 @@ async fn run_member(mut settings: Settings, immediate_exit: ImmediateExit) -> En
     // Do not announce readiness if the member has failed in the meantime.
     let reason = server.stopping().borrow().clone();
     if let Some(StopReason::Failed(_)) = reason {
-        return on_stop(reason);
+        return on_stop(&server, reason);
     }
     let mut shutdown_signals = match ShutdownSignals::listen() {
         Ok(shutdown_signals) => shutdown_signals,
-        Err(error) => {
-            logging::fatal("failed to handle signals", &[("error", system_error::reason(&error).into())])
-        }
+        Err(error) => logging::fatal_error(
+            "failed to handle signals",
+            &system_error::reason(&error),
+            advice::CHECK_LIMITS,
+        ),
     };
     drop(immediate_exit);
     if server.stopping().borrow().is_none() {
@@ -126,7 +131,7 @@ async fn run_member(mut settings: Settings, immediate_exit: ImmediateExit) -> En
             log!(Level::Info, "received signal; shutting down", "signal" => signal.name());
             End::Signal(signal)
         }
-        reason = stopped.wait_for(Option::is_some) => on_stop(reason.ok().and_then(|reason| reason.clone())),
+        reason = stopped.wait_for(Option::is_some) => on_stop(&server, reason.ok().and_then(|reason| reason.clone())),
         served = &mut clients => ended_early(served),
     };
     log_closing(settings, "closing etcd server");
@@ -153,8 +158,10 @@ async fn run_member(mut settings: Settings, immediate_exit: ImmediateExit) -> En
     log_peer_listeners(settings, "stopped serving peer traffic");
     log_closing(settings, "closed etcd server");
     if let End::Removed = end {
-        let help =
-            format!("its data cannot be used again. To let it rejoin: {}", server.config().steps_to_rejoin());
+        let help = format!(
+            "its data cannot be used again. To let it rejoin: {}",
+            Repair::Join(server.config().machine())
+        );
         log!(Level::Warn, "stopped, because this member was removed from its cluster", "help" => help);
     }
     end
@@ -202,11 +209,11 @@ async fn start(config: Config, network: Arc<PeerNetwork>, metrics: Metrics) -> M
                 _ => "bootstrap failed",
             };
             log!(Level::Error, message, "error" => error.to_string());
-            let mut fields = vec![("error", error.to_string().into())];
-            fields.extend(advice::for_boot(&error, &config).map(|help| ("help", help.into())));
-            logging::fatal(START_FAILED, &fields)
+            logging::fatal(advice::for_boot(&error, &config), &[("error", error.to_string().into())])
         }
-        Err(error) => fail(&error.to_string()),
+        Err(error) => {
+            logging::fatal_error("failed to start the member", &error.to_string(), advice::REPORT_BUG)
+        }
     }
 }
 
@@ -216,25 +223,22 @@ fn exit_on_listener_error(served: Result<io::Result<()>, JoinError>) {
         Ok(Err(error)) => error.to_string(),
         Err(error) => error.to_string(),
     };
-    logging::fatal("listener failed", &[("error", error.into())]);
+    logging::fatal_error("listener failed", &error, advice::CHECK_LIMITS);
 }
 
 /// Exits after the client listeners have stopped unexpectedly, because clients can no longer reach the
 /// member.
 fn ended_early(served: Result<io::Result<()>, JoinError>) -> ! {
     exit_on_listener_error(served);
-    logging::fatal("listener failed", &[("error", "the client listeners have ended".into())])
+    logging::fatal_error("listener failed", "the client listeners have ended", advice::REPORT_BUG)
 }
 
 /// Handles a stop that no signal caused. Exits if the member failed.
-fn on_stop(reason: Option<StopReason>) -> End {
+fn on_stop(server: &Server, reason: Option<StopReason>) -> End {
     match reason {
-        Some(StopReason::Failed(error)) => {
-            let parts = error.splitn(2, StopReason::HELP_SEPARATOR).map(Into::into);
-            logging::fatal(
-                "etcd server failed",
-                &["error", "help"].into_iter().zip(parts).collect::<Vec<_>>(),
-            )
+        Some(StopReason::Failed(failure)) => {
+            let advice = advice::for_failure(&failure, server.config(), server.member_id());
+            logging::fatal(advice, &[("error", failure.error.into())])
         }
         Some(StopReason::Removed | StopReason::Asked) | None => End::Removed,
     }
@@ -294,7 +298,7 @@ fn listen_error(url: &ListenUrl, source: &io::Error) -> String {
 /// Logs a start-up error and exits.
 #[track_caller]
 fn fail(error: &str) -> ! {
-    logging::fatal(START_FAILED, &[("error", error.into())])
+    logging::fatal_error(advice::START_FAILED, error, advice::CHECK_SETTINGS)
 }
 
 fn log_serving(settings: &Settings, server: &Server) {

@@ -9,6 +9,7 @@ mod id;
 mod initial_cluster;
 mod member;
 mod record;
+mod repair;
 mod version;
 
 pub use cluster::{Cluster, ConfChangeError, MemberChange};
@@ -16,4 +17,5 @@ pub use id::{ClusterId, MemberId};
 pub use initial_cluster::{InitialClusterError, initial_members, own_member};
 pub use member::{Attributes, Member};
 pub use record::{Bucket, DowngradeRecord, RecordError, Write, decode_members, encode_members};
+pub use repair::{Machine, Repair};
 pub use version::{ParseVersionError, Version};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use membership::MemberId;
+use membership::{MemberId, Repair};
 use server::{Condition, ConditionKind};
 
 use crate::headers::parse_id;
@@ -58,11 +58,12 @@ pub fn report_clock_drift(local: &Local, id: MemberId, drift: Duration) {
 /// malformed `cluster_id`, which no etcd sends.
 pub fn report_foreign(local: &Local, cluster_id: &str, urls: &str) {
     let Some(cluster_id) = parse_id(cluster_id, 16) else { return };
-    let help = "a peer URL is wrong, or one side was started with an old data directory or another \
-                --initial-cluster or --initial-cluster-token. Compare etcdctl member list on both, and keep the \
-                cluster that holds your clients' data. To move a member into it: save a snapshot of that member, stop \
-                it, run etcdctl member remove if it is listed, and etcdctl member add, then start it with an empty \
-                data directory and --initial-cluster-state existing";
+    let help = format!(
+        "a peer URL is wrong, or one side was started with an old data directory or another --initial-cluster or \
+         --initial-cluster-token. Compare etcdctl member list on both, and keep the cluster that holds your clients' \
+         data. To move a member into it, save a snapshot of that member, then {}. Skip the removal if it is not listed",
+        Repair::replace_unknown()
+    );
     let condition = Condition::new(ConditionKind::ForeignPeers, "foreign peers", help)
         .with("url", urls.chars().take(URL_CHARS_MAX).collect::<String>())
         .with("their-cluster-id", cluster_id.to_string())

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use auth::SIMPLE_TOKEN_TTL;
 use auth::password::Cost;
+use membership::Machine;
 
 use crate::state::tokens::TokenKind;
 
@@ -106,21 +107,13 @@ pub enum Maintenance {
 pub const DEFAULT_QUOTA_BYTES: i64 = 2 * 1024 * 1024 * 1024;
 
 impl Config {
-    /// Returns the steps that make this node a new member of its running cluster, for messages to the operator.
-    pub fn steps_to_rejoin(&self) -> String {
-        let dirs = std::iter::once(&self.data_dir).chain(&self.wal_dir);
-        format!(
-            "empty the data directory ({}) but keep a copy, run etcdctl member add {} --peer-urls={}, then start \
-             with --initial-cluster-state existing and the --initial-cluster that member add prints",
-            dirs.map(|dir| dir.display().to_string()).collect::<Vec<_>>().join(" and "),
-            self.name,
-            self.initial_advertise_peer_urls.join(",")
-        )
-    }
-
-    /// Returns the steps for a member that the cluster still lists as `id`, but that has lost its data.
-    pub fn steps_to_replace(&self, id: impl std::fmt::Display) -> String {
-        format!("run etcdctl member remove {id}, {}", self.steps_to_rejoin())
+    /// Returns this machine, as the steps of a repair name it.
+    pub fn machine(&self) -> Machine {
+        let mut files = self.member_dir().display().to_string();
+        if let Some(wal_dir) = &self.wal_dir {
+            files += &format!(" and the files in {}", wal_dir.display());
+        }
+        Machine { name: self.name.clone(), peer_urls: self.initial_advertise_peer_urls.join(","), files }
     }
 
     /// Returns etcd's defaults for a single-member cluster.
@@ -171,12 +164,16 @@ impl Config {
         }
     }
 
+    pub fn member_dir(&self) -> PathBuf {
+        self.data_dir.join("member")
+    }
+
     pub fn wal_dir(&self) -> PathBuf {
-        self.wal_dir.clone().unwrap_or_else(|| self.data_dir.join("member").join("wal"))
+        self.wal_dir.clone().unwrap_or_else(|| self.member_dir().join("wal"))
     }
 
     pub fn snap_dir(&self) -> PathBuf {
-        self.data_dir.join("member").join("snap")
+        self.member_dir().join("snap")
     }
 
     /// Returns the server-side timeout of a request, which allows for one disk stall and two elections.

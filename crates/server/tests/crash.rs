@@ -187,7 +187,7 @@ fn a_failed_sync_of_the_log_stops_the_member_and_acknowledges_nothing() {
         let mut stopping = server.stopping();
         let reason = stopping.wait_for(Option::is_some).await.unwrap().clone().unwrap();
         assert!(
-            matches!(&reason, StopReason::Failed(text) if text.contains("write-ahead log")),
+            matches!(&reason, StopReason::Failed(failure) if failure.kind == server::FailureKind::Log),
             "{reason:?}"
         );
         tokio::task::block_in_place(|| member.stop());

@@ -66,7 +66,7 @@ fn stop(member: Member) {
 
 async fn failure(server: &Server) -> String {
     match server.stopping().wait_for(Option::is_some).await.unwrap().clone() {
-        Some(StopReason::Failed(reason)) => reason,
+        Some(StopReason::Failed(failure)) => failure.error,
         other => panic!("{other:?}"),
     }
 }

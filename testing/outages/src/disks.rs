@@ -61,9 +61,9 @@ fn corrupt(site: &Site) -> Outcome {
     c.start()?;
     let help = a.suffers(READ_ONLY, &["CORRUPT", "etcdctl member remove", "etcdctl member add"])?;
     a.run(remedy::command(&help, "etcdctl endpoint hashkv")?)?;
-    a.run(&format!("etcdctl member remove {}", a.id_of(&c)?))?;
+    remedy::remove(&help, &c, &a)?;
     a.run(remedy::command(&help, "etcdctl alarm")?)?;
-    remedy::add_empty(&mut c, &a)?;
+    remedy::join(&help, &mut c, &a)?;
     a.recovers(READ_ONLY)?;
     expect_parts(&c.run("etcdctl get marker")?.stdout, &[MARKER])
 }
@@ -76,8 +76,13 @@ fn damaged_wal(site: &Site) -> Outcome {
     c.process().stop(Signal::TERM)?;
     damage(&c.data_dir().join("member/wal/0000000000000000-0000000000000000.wal"))?;
     c.start()?;
-    let help = c.exits(&["crc mismatch", "etcdctl member list", "etcdutl snapshot restore"])?;
-    remedy::replace(&help.replace("remove ID", &format!("remove {}", a.id_of(&c)?)), &mut c, &a)
+    let help = c.exits(&[
+        "the write-ahead log is damaged",
+        "crc mismatch",
+        "etcdctl member list",
+        "etcdutl snapshot restore",
+    ])?;
+    remedy::replace(&help, &mut c, &a)
 }
 
 fn unmounted_wal(site: &Site) -> Outcome {

@@ -24,13 +24,8 @@ use support::failure::{During, Outcome, fail};
 
 type Scenario = (&'static str, fn(&Site) -> Outcome);
 
-const SCENARIOS: &[&[Scenario]] = &[
-    certificates::SCENARIOS,
-    disks::SCENARIOS,
-    peers::SCENARIOS,
-    space::SCENARIOS,
-    starts::SCENARIOS,
-];
+const SCENARIOS: &[&[Scenario]] =
+    &[certificates::SCENARIOS, disks::SCENARIOS, peers::SCENARIOS, space::SCENARIOS, starts::SCENARIOS];
 
 /// The programs and directories of one scenario.
 #[derive(Clone)]

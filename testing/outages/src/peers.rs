@@ -102,7 +102,7 @@ fn three_restores(site: &Site) -> Outcome {
     let [a, b, _] = &mut members;
     let help = a.suffers(alone, &[r#"["a","b","c"]"#, "etcdutl snapshot restore"])?;
     a.run(remedy::command(&help, "etcdctl member update")?)?;
-    remedy::add_empty(b, a)?;
+    remedy::join(&help, b, a)?;
     a.recovers(alone)?;
 
     let all = initial_cluster(&members);
@@ -127,10 +127,8 @@ fn foreign_peer(site: &Site) -> Outcome {
     start_all(&mut members[..2])?;
     let [a, _, c] = &mut members;
     c.flag("--initial-cluster-token=other").start()?;
-    a.suffers(foreign, &["--initial-cluster-token", "etcdctl member remove", &c.peer_url])?;
+    let help = a.suffers(foreign, &["--initial-cluster-token", "etcdctl member remove", &c.peer_url])?;
     c.wait_for_lines(1, &["foreign peers"])?;
-    c.kill();
-    a.run(&format!("etcdctl member remove {}", a.id_of(c)?))?;
-    remedy::add_empty(c, a)?;
+    remedy::replace(&help, c, a)?;
     a.recovers(foreign)
 }

@@ -26,7 +26,7 @@ fn removed_member(site: &Site) -> Outcome {
     c.exits(&["was removed from its cluster"])?;
     c.start()?;
     let help = c.exits(&["was removed from its cluster"])?;
-    remedy::rejoin(&help, &mut c, &a)
+    remedy::join(&help, &mut c, &a)
 }
 
 /// Only the leader that received the member's acknowledgements can notice that they are lost. After an election
@@ -50,8 +50,8 @@ fn join_without_add(site: &Site) -> Outcome {
     let [mut a, mut b] = plan(site, "http")?;
     a.flag(initial_cluster([&a])).serve()?;
     b.flag("--initial-cluster-state=existing").start()?;
-    b.exits(&["member count is unequal", "run etcdctl member add first"])?;
-    remedy::add_empty(&mut b, &a)
+    let help = b.exits(&["discovery failed", "member count is unequal"])?;
+    remedy::join(&help, &mut b, &a)
 }
 
 fn join_nothing(site: &Site) -> Outcome {

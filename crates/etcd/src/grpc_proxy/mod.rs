@@ -10,6 +10,7 @@ use cobra::{Command, Flag, Flags, Invocation, Outcome};
 use golang::system_error;
 use settings::log_options::LogOptions;
 
+use crate::advice;
 use crate::commands::{self, startup_failure};
 use crate::log;
 use crate::logging::{self, Level};
@@ -175,7 +176,9 @@ async fn serve(flags: &Flags) -> Outcome {
         BindError::Listen { url, source } => {
             startup_failure(format!("listen tcp {}: bind: {}", url.address, system_error::reason(&source)))
         }
-        error => logging::fatal("failed to create TLS listener", &[("error", error.to_string().into())]),
+        error => {
+            logging::fatal_error("failed to create TLS listener", &error.to_string(), advice::CHECK_SETTINGS)
+        }
     })?;
     log!(Level::Info, "listening for gRPC proxy client requests", "address" => address);
     let config = options::proxy(flags).await.map_err(startup_failure)?;

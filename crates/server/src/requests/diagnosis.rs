@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use apply::AlarmKind;
 use golang::duration;
-use golang::number::human_bytes;
-use membership::{Member, MemberId};
+use membership::{Machine, Member, MemberId, Repair};
 use proto::etcdserverpb as pb;
 
 use crate::requests::server::Server;
 use crate::state::conditions::{Condition, ConditionKind, Conditions};
 use crate::state::shared::ClusterHistory;
+use crate::state::size::size;
 use crate::state::slow_syncs::SlowSyncs;
 
 /// Election timeouts to wait for the first leader after a start. A healthy first election can take two.
@@ -112,10 +112,11 @@ impl Server {
             "the members of --initial-cluster do not share this data. To return to a snapshot: stop them all, move \
              their data directories away, and run etcdutl snapshot restore on each with its --data-dir, --name, \
              --initial-advertise-peer-urls and the full --initial-cluster. To keep only this member's data: \
-             etcdctl member update {} --peer-urls={}, then etcdctl member add and start the others one at a time, \
-             with empty data directories. If one member is intended, name only it in --initial-cluster",
+             run etcdctl member update {} --peer-urls={}, then for one other member at a time: {}. If one member is \
+             intended, name only it in --initial-cluster",
             self.member_id(),
-            self.config().initial_advertise_peer_urls.join(",")
+            self.config().initial_advertise_peer_urls.join(","),
+            Repair::Join(Machine::unknown())
         );
         let condition = Condition::new(ConditionKind::ClusterOfOne, "cluster of one among several", help)
             .with("initial-cluster", named.clone())
@@ -131,13 +132,13 @@ impl Server {
         }
         let help = match kind {
             AlarmKind::NoSpace => self.no_space_help(),
-            AlarmKind::Corrupt => "the members' data differ: run etcdctl endpoint hashkv --cluster, and compare at one \
-                 revision. If a majority agrees, run etcdctl member remove for the other member, then etcdctl alarm \
-                 disarm. To let it rejoin: etcdctl member add, and start it with an empty data directory and the \
-                 printed values"
-                .to_owned(),
+            AlarmKind::Corrupt => format!(
+                "the members' data differ: run etcdctl endpoint hashkv --cluster, and compare at one revision. If a \
+                 majority agrees, replace the other member: {}. As soon as it is removed, run etcdctl alarm disarm",
+                Repair::replace_unknown()
+            ),
         };
-        let size = |bytes: i64| human_bytes(bytes.unsigned_abs());
+        let size = |bytes: i64| size(bytes.unsigned_abs());
         let condition = Condition::new(ConditionKind::ReadOnly, "read-only", help)
             .with("alarm", kind.name())
             .with("members", members.iter().map(|id| self.member_name(*id)).collect::<Vec<_>>())

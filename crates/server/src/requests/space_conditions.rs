@@ -3,6 +3,7 @@
 use crate::config::Maintenance;
 use crate::requests::server::Server;
 use crate::state::conditions::{Condition, ConditionKind};
+use crate::state::size::{size, unit};
 use crate::state::space::{COMPACT_REV_KEY, Level};
 
 /// The number of kinds that are named as the cause of a full store.
@@ -108,17 +109,6 @@ fn summary(used_bytes: u64, quota_bytes: u64, kinds: &[(String, u64)]) -> String
     let large = kinds.iter().filter(|(_, bytes)| *bytes >= used_bytes / 100);
     let named: Vec<String> = large.map(|(kind, bytes)| format!("{kind} {}", size(*bytes))).collect();
     if named.is_empty() { in_use } else { format!("{in_use}; most of it: {}", named.join(", ")) }
-}
-
-fn size(bytes: u64) -> String {
-    let (unit_bytes, name) = unit(bytes);
-    format!("{:.1} {name}", bytes as f64 / unit_bytes)
-}
-
-/// Returns the size and name of the binary unit that suits `bytes`.
-fn unit(bytes: u64) -> (f64, &'static str) {
-    let power = (bytes.max(1).ilog2() / 10).clamp(1, 3);
-    (f64::from(1024_u32.pow(power)), ["KiB", "MiB", "GiB"][power as usize - 1])
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use wal::{Preparation, SnapshotRecord, Wal};
 
 use crate::stages::backend::snap_file;
 use crate::stages::low_priority;
+use crate::state::failure::FailureKind;
 use crate::state::inlet::{Inlet, TakesTurns};
 use crate::state::inputs::{ApplyInput, LogInput, RaftInput};
 use crate::state::shared::{Flow, Shared};
@@ -91,7 +92,7 @@ impl TakesTurns for LogStage {
     fn turn(&mut self) -> Flow {
         let Ok(first) = self.inputs.try_recv() else { return Flow::Continue };
         let flow = self.write_batch(first).unwrap_or_else(|error| {
-            self.shared.fail(format!("write-ahead log: {error}"));
+            self.shared.fail(FailureKind::Log, format!("write-ahead log: {error}"));
             Flow::Stop
         });
         if flow == Flow::Continue

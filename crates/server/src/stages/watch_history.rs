@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crossbeam_channel::Receiver;
 
+use crate::state::failure::FailureKind;
 use crate::state::inputs::WatchHistoryInput;
 use crate::state::shared::{Flow, Shared};
 
@@ -44,7 +45,7 @@ impl WatchHistoryStage {
                 Ok(true) => {}
                 Ok(false) => return Flow::Continue,
                 Err(error) => {
-                    self.shared.fail(format!("read history for watchers: {error}"));
+                    self.shared.fail(FailureKind::Database, format!("read history for watchers: {error}"));
                     return Flow::Stop;
                 }
             }

@@ -19,6 +19,7 @@ use crate::network::Network;
 use crate::state::answers::{Confirmation, HashKvAnswer};
 use crate::state::clock::Clock;
 use crate::state::conditions::Conditions;
+use crate::state::failure::{Failure, FailureKind};
 use crate::state::inlet::Inlet;
 use crate::state::inputs::{BackendInput, Batch, RaftInput};
 use crate::state::lessor::SharedLessor;
@@ -102,22 +103,16 @@ pub struct ClusterHistory {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StopReason {
     Asked,
-    /// Continuing would risk data. The text gives the cause.
-    Failed(String),
+    Failed(Failure),
     /// It is no longer a member of its cluster.
     Removed,
 }
 
-impl StopReason {
-    /// Precedes the advice for the operator, if the text of a failure has any.
-    pub const HELP_SEPARATOR: &str = " Help: ";
-}
-
 impl Shared {
     /// Signals a fatal error. The owner of the member must then stop it and end the process.
-    pub fn fail(&self, reason: String) {
-        tracing::error!(reason, "the member stops, because it cannot go on without risking data");
-        self.stop_with(StopReason::Failed(reason));
+    pub fn fail(&self, kind: FailureKind, error: String) {
+        tracing::error!(reason = error, "the member stops, because it cannot go on without risking data");
+        self.stop_with(StopReason::Failed(Failure { kind, error }));
     }
 
     /// Stops a member that was removed from its cluster. Compat: start scripts wait for the error's text.
@@ -154,7 +149,7 @@ impl Shared {
 
     /// Stops the member because the database file is unreadable. Returns the error for the client.
     pub fn file_error(&self, error: &dyn std::error::Error) -> Error {
-        self.fail(format!("read the database file: {error}"));
+        self.fail(FailureKind::Database, format!("read the database file: {error}"));
         Error::Corrupt
     }
 
@@ -224,7 +219,7 @@ impl Shared {
             self.note_cluster_version(before, now);
             self.cluster_version_changed.notify_one();
             if let Some(refusal) = version::refusal(now) {
-                self.fail(refusal);
+                self.fail(FailureKind::ClusterTooNew, refusal);
             }
         }
     }

@@ -24,6 +24,7 @@ use tokio::runtime::Handle;
 use crate::error::Error;
 use crate::stages::commit_notices::CommitNotices;
 use crate::stages::low_priority::Throttle;
+use crate::state::failure::FailureKind;
 use crate::state::inlet::{Inlet, TakesTurns};
 use crate::state::inputs::{ApplyInput, BackendInput, Batch, Installed, RaftInput, Unfolded};
 use crate::state::shared::{Flow, Shared};
@@ -149,7 +150,7 @@ impl TakesTurns for ApplyStage {
             }
         }
         if let Err(error) = self.apply_batch(entries) {
-            self.shared.fail(format!("apply: {error}"));
+            self.shared.fail(FailureKind::Apply, format!("apply: {error}"));
             return Flow::Stop;
         }
         self.send_notices();
@@ -221,7 +222,8 @@ impl ApplyStage {
         match self.finish_install(installing, installed) {
             Ok(()) => Flow::Continue,
             Err(error) => {
-                self.shared.fail(format!("install a snapshot from the leader: {error}"));
+                self.shared
+                    .fail(FailureKind::Snapshot, format!("install a snapshot from the leader: {error}"));
                 Flow::Stop
             }
         }

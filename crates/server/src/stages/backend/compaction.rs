@@ -11,6 +11,7 @@ use storage::{Bucket, Buckets, FINISHED_COMPACT, Write};
 use super::pacer::LoadGauge;
 use super::{BackendStage, commit};
 use crate::stages::low_priority::{self, Throttle};
+use crate::state::failure::FailureKind;
 use crate::state::shared::Shared;
 
 /// A running compaction.
@@ -77,7 +78,9 @@ impl Compaction {
                     shared.metrics.mvcc.hash_rev_duration.observe(took.as_secs_f64());
                     shared.compaction_hashes.lock().insert(hash);
                 }
-                Err(error) => shared.fail(format!("hash records for compaction: {error}")),
+                Err(error) => {
+                    shared.fail(FailureKind::Database, format!("hash records for compaction: {error}"))
+                }
             }
             drop(view);
             plan.into_job_with(&mut pause)

@@ -43,6 +43,7 @@ use storage::{
 };
 use tokio::sync::oneshot;
 
+use crate::state::failure::FailureKind;
 use crate::state::image::{HashSource, OpenSnapshots, SnapshotReader};
 use crate::state::inlet::Inlet;
 use crate::state::inputs::{BackendInput, Batch, LogInput};
@@ -203,7 +204,8 @@ impl BackendStage {
         self.receive_batches();
         self.load.observe(self.shared.clock.elapsed(), self.shared.raft.applied());
         self.work(input).unwrap_or_else(|error| {
-            self.shared.fail(format!("database file {}: {error}", self.path.display()));
+            self.shared
+                .fail(FailureKind::Database, format!("database file {}: {error}", self.path.display()));
             self.mode = Mode::Failed;
             Flow::Stop
         })
@@ -446,7 +448,8 @@ impl BackendStage {
                 tracing::warn!(%error, "no disk space for a .snap file; keeping the WAL segments");
                 return;
             }
-            self.shared.fail(format!("save .snap file at index {}: {error}", applied.index));
+            self.shared
+                .fail(FailureKind::Log, format!("save .snap file at index {}: {error}", applied.index));
             return;
         }
         let Applied { index, term } = applied;

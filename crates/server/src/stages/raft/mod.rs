@@ -26,9 +26,10 @@ use raft::{
 use crate::error::Error;
 use crate::stages::commit_notices;
 use crate::state::answers::Matched;
+use crate::state::failure::FailureKind;
 use crate::state::inlet::{Inlet, TakesTurns};
 use crate::state::inputs::{ApplyInput, BackendInput, LogInput, RaftInput};
-use crate::state::shared::{Flow, Shared, StopReason};
+use crate::state::shared::{Flow, Shared};
 use parked::Parked;
 use proposals::HeldChange;
 use read_rounds::ReadRounds;
@@ -204,12 +205,8 @@ impl RaftStage {
         match self.node.step(message) {
             Ok(()) => {}
             Err(error) if error.is_fatal() => {
-                let separator = StopReason::HELP_SEPARATOR;
-                let steps = self.shared.config.steps_to_replace(self.shared.member_id);
-                self.shared.fail(format!(
-                    "raft message {kind:?} of member {from}: {error}{separator}this member has lost data that it had \
-                     acknowledged, so it must join as a new one: {steps}"
-                ));
+                let lost = FailureKind::LostData { listed_as: self.shared.member_id };
+                self.shared.fail(lost, format!("raft message {kind:?} of member {from}: {error}"));
             }
             Err(error) => tracing::debug!(%error, ?kind, %from, "ignored a raft message"),
         }
@@ -432,10 +429,13 @@ impl RaftStage {
         match self.node.apply_conf_change(change) {
             // A member of etcd lists the voters of its snapshots in any order.
             Ok(made) if made.is_equivalent(expected) => {}
-            Ok(made) => self.shared.fail(format!(
-                "a configuration change led raft to {made:?}, and the members to {expected:?}"
-            )),
-            Err(error) => self.shared.fail(format!("apply a configuration change: {error}")),
+            Ok(made) => self.shared.fail(
+                FailureKind::Apply,
+                format!("a configuration change led raft to {made:?}, and the members to {expected:?}"),
+            ),
+            Err(error) => {
+                self.shared.fail(FailureKind::Apply, format!("apply a configuration change: {error}"))
+            }
         }
     }
 }

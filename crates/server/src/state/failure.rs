@@ -1,0 +1,34 @@
+//! The errors that stop a running member. The binary chooses the title and the advice by their kind.
+
+use std::fmt;
+
+use membership::MemberId;
+
+/// An error after which continuing would risk data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    pub kind: FailureKind,
+    pub error: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailureKind {
+    /// The write-ahead log or a `.snap` file cannot be written.
+    Log,
+    /// The database file cannot be read or written.
+    Database,
+    /// A committed entry cannot be applied.
+    Apply,
+    /// A snapshot from the leader cannot be installed.
+    Snapshot,
+    /// The cluster's version is newer than this release.
+    ClusterTooNew,
+    /// The cluster, which lists this member as `listed_as`, relies on data that the member no longer has.
+    LostData { listed_as: MemberId },
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.error)
+    }
+}
