@@ -18,6 +18,14 @@ EnvironmentFile=-/etc/default/%p
 User=etcd
 ExecStart=/usr/bin/etcd $DAEMON_ARGS
 ";
+/// The unit of Fedora and its relatives, with a filter.
+const RPM_UNIT: &str = r#"[Service]
+EnvironmentFile=-/etc/default/%p
+User=etcd
+ExecStart=/bin/bash -c "GOMAXPROCS=$(nproc) /usr/bin/etcd"
+SystemCallFilter=@system-service
+SystemCallFilter=~@privileged @resources
+"#;
 const OUR_UNIT: &str = include_str!("../../../../deploy/etcd.service");
 
 #[derive(Clone, Copy)]
@@ -25,11 +33,15 @@ pub enum Form {
     Kubeadm,
     /// kubeadm's manifest with a byte order mark and CRLF.
     Windows,
+    /// kubeadm's manifest with another start of the command.
+    Wrapped(&'static str),
     /// A manifest that names a config file.
     Rke2,
     ConfigFile,
     /// A unit with an environment file.
     Debian,
+    /// A unit with an environment file, which starts etcd through bash.
+    Rpm,
     /// Our unit, with a drop-in that replaces its command.
     DropIn,
     /// No file that the check could read.
@@ -45,6 +57,12 @@ pub struct Start {
 }
 
 impl Form {
+    /// Returns a program that the pod runs and Kelson's image lacks. Source: "Contents" in docs/image.md.
+    pub fn program_outside_image(self) -> Option<&'static str> {
+        let Form::Wrapped(command) = self else { return None };
+        command.split(' ').next().filter(|program| !["etcd", "/usr/local/bin/etcd"].contains(program))
+    }
+
     /// Writes the files into `folder`. All flags have the form `--name=value`.
     pub fn write(self, dir: &Path, folder: &Path, flags: &[String]) -> Outcome<Start> {
         let dir = &dir.display().to_string();
@@ -54,6 +72,13 @@ impl Form {
         start.source = Some(match self {
             Form::Talos => return Ok(start),
             Form::Kubeadm => ("--manifest", save("etcd.yaml", &manifest(dir, flags))?),
+            Form::Wrapped(command) => {
+                let words = command.replace(' ', "\n    - ");
+                (
+                    "--manifest",
+                    save("etcd.yaml", &manifest(dir, flags).replace("- etcd", &format!("- {words}")))?,
+                )
+            }
             Form::Windows => {
                 let text = format!("\u{feff}{}", manifest(dir, flags).replace('\n', "\r\n"));
                 ("--manifest", save("etcd.yaml", &text)?)
@@ -68,17 +93,15 @@ impl Form {
                 start.arguments = vec![config_flag(&file)];
                 ("--config-file", file)
             }
-            Form::Debian => {
+            Form::Debian | Form::Rpm => {
+                let unit = if matches!(self, Form::Rpm) { RPM_UNIT } else { DEBIAN_UNIT };
                 let variable = |name: &str| format!("ETCD_{}", name.to_uppercase().replace('-', "_"));
                 start.arguments.clear();
                 start.variables =
                     pairs(&on_host).map(|(name, value)| (variable(name), value.into())).collect();
                 let lines = start.variables.iter().map(|(name, value)| format!("{name}=\"{value}\"\n"));
                 save("etcd", &lines.collect::<String>())?;
-                (
-                    "--unit",
-                    save("etcd.service", &DEBIAN_UNIT.replace("/etc/default", &folder.to_string_lossy()))?,
-                )
+                ("--unit", save("etcd.service", &unit.replace("/etc/default", &folder.to_string_lossy()))?)
             }
             Form::DropIn => {
                 fs::create_dir_all(folder.join("etcd.service.d"))?;

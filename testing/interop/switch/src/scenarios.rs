@@ -275,6 +275,26 @@ pub const SCENARIOS: &[Scenario] = &[
         ..PLAIN
     },
     Scenario {
+        name: "a pod that starts etcd through go-runner",
+        form: Form::Wrapped("/go-runner etcd"),
+        expected: Refused { finding: "runs /go-runner, which", symptom: "not found in the image" },
+        ..PLAIN
+    },
+    Scenario {
+        name: "a pod that names the program's path",
+        release: "3.7",
+        form: Form::Wrapped("/usr/local/bin/etcd"),
+        expected: Ready("\"etcd runs on m0"),
+        ..PLAIN
+    },
+    Scenario {
+        name: "a hardened unit that starts etcd through bash",
+        form: Form::Rpm,
+        flags: &[CLIENT_TLS],
+        expected: Ready("log of member m0 is intact"),
+        ..PLAIN
+    },
+    Scenario {
         name: "kubeadm with 3.6",
         members: 3,
         flags: &[CLIENT_TLS, PEER_TLS, "--feature-gates=InitialCorruptCheck=true"],
@@ -311,7 +331,7 @@ pub const SCENARIOS: &[Scenario] = &[
             cluster.retry(2, &["endpoint", "health"]).map(drop)
         },
         options: "--compare-data",
-        expected: Ready(" and 3.7."),
+        expected: Ready("Kelson already runs on m2; etcd runs on m0, m1"),
         ..PLAIN
     },
     Scenario {

@@ -39,6 +39,10 @@ pub fn switch(cluster: &mut Cluster<'_>) -> Outcome {
 }
 
 fn start_ours(cluster: &mut Cluster<'_>, n: usize) -> Outcome {
+    // No container runs here, so this imitates the runtime's error.
+    if let Some(program) = cluster.scenario.form.program_outside_image() {
+        return fail(format!("exec {program}: not found in the image"));
+    }
     cluster.run(n, &cluster.programs.ours.join("etcd"))?;
     call(cluster, n, &["put", "after", "the switch"])?;
     match call(cluster, n, &["get", KEY, "--print-value-only"])?.trim() {

@@ -29,7 +29,29 @@ pub struct Running {
     pub revision: i64,
     pub status: StatusResponse,
     pub serves_v2: bool,
+    pub program: Program,
     pub client: Client,
+}
+
+/// The program that a member runs. Both report a version of etcd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Program {
+    Kelson,
+    Etcd,
+    /// The member's metrics cannot be read at its client URL.
+    Unknown,
+}
+
+impl Program {
+    /// Reads the name of the compiler, which every release of Kelson and of etcd exports.
+    fn from_metrics(metrics: &str) -> Program {
+        let label = "etcd_server_go_version{server_go_version=\"";
+        match metrics.lines().find_map(|line| line.strip_prefix(label)) {
+            Some(compiler) if compiler.starts_with("rustc") => Program::Kelson,
+            Some(_) => Program::Etcd,
+            None => Program::Unknown,
+        }
+    }
 }
 
 impl Running {
@@ -116,8 +138,13 @@ async fn probe(session: &Session, endpoint: &str) -> Result<Running, String> {
         status = timed.status(endpoint).await.map_err(|error| error.to_string())?;
     }
     let (id, revision) = status.header.as_ref().map_or((0, 0), |header| (header.member_id, header.revision));
+    // Every release of Kelson reports 3.7.
+    let program = match status.version.starts_with("3.7.") {
+        true => client.metrics().await.map_or(Program::Unknown, |metrics| Program::from_metrics(&metrics)),
+        false => Program::Etcd,
+    };
     let mut running =
-        Running { id, endpoint: endpoint.to_owned(), revision, status, serves_v2: false, client };
+        Running { id, endpoint: endpoint.to_owned(), revision, status, serves_v2: false, program, client };
     running.serves_v2 = running.is_3_5() && running.client.page("/v2/stats/self").await.is_ok();
     Ok(running)
 }

@@ -15,8 +15,8 @@ pub fn check(Member { launch, settings }: &Member, report: &mut Report) {
         match launch.locked_bytes_max {
             Some(limit) if limit >= bolt::Options::default().reserve_bytes.min(address_space) => {}
             Some(_) => report.fail(Check::Limits, format!("{need}: set LimitMEMLOCK=infinity")),
-            None if launch.is_pod() => {
-                report.fail(Check::Limits, format!("{need}: add the capability IPC_LOCK"))
+            None if launch.is_pod => {
+                report.fail(Check::Limits, format!("{need}: add the capability IPC_LOCK, and run as root"))
             }
             None => report.warn(Check::Limits, format!("{need}: check `ulimit -l` of the member")),
         }

@@ -19,6 +19,7 @@ impl Member {
     /// Returns `None` if the settings cannot be read; the report then has the reason.
     pub fn load(launch: Launch, report: &mut Report) -> Option<Member> {
         launch.warnings.iter().for_each(|text| report.warn(Check::Settings, text));
+        launch.failures.iter().for_each(|text| report.fail(Check::Settings, text));
         let loaded = load_known_flags(&launch, report);
         let loaded =
             loaded.map_err(describe).map_err(|why| format!("{}: {why}", file_at_fault(&launch, &why)));

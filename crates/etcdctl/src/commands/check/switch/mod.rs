@@ -112,7 +112,7 @@ async fn check(mut session: Session, flags: &Flags, source: Option<(&Path, Reade
     if let Some(cluster) = &cluster {
         cluster.check_health(&mut report);
         releases::check(cluster, &mut report);
-        report.way_back = releases::way_back(cluster, member.as_ref().is_some_and(|it| it.launch.is_pod()));
+        report.way_back = releases::way_back(cluster, member.as_ref().is_some_and(|it| it.launch.is_pod));
         if flags.bool("compare-data") {
             report.add(Check::Data, hashes::compare(&session, cluster).await);
         } else if cluster.members.len() > 1 {

@@ -1,14 +1,19 @@
 //! Judges the releases that the members run, and describes the way back to them.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use membership::Version;
 
-use super::cluster::{Cluster, Running};
+use super::cluster::{Cluster, Program, Running};
 use super::report::{Check, Report, Status};
 
 const V3_5: Version = Version::new(3, 5);
 const V3_6: Version = Version::new(3, 6);
 
 pub fn check(cluster: &Cluster, report: &mut Report) {
+    if let Some(text) = describe_programs(cluster.running().map(|(name, running)| (running.program, name))) {
+        report.ok(Check::Releases, text);
+    }
     for (name, running) in cluster.running() {
         if let Some((status, text)) = judge(release(running), cluster.members.len()) {
             report.push(Check::Releases, status, format!("etcd {} {text}", running.status.version));
@@ -27,6 +32,23 @@ pub fn check(cluster: &Cluster, report: &mut Report) {
             report.warn(Check::Releases, text);
         }
     }
+}
+
+/// Says which members run which program. Returns `None` if there are no members.
+fn describe_programs(members: impl IntoIterator<Item = (Program, String)>) -> Option<String> {
+    let mut names = BTreeMap::<Program, BTreeSet<String>>::new();
+    for (program, name) in members {
+        names.entry(program).or_default().insert(name);
+    }
+    let parts = names.into_iter().map(|(program, names)| {
+        let names = Vec::from_iter(names).join(", ");
+        match program {
+            Program::Kelson => format!("Kelson already runs on {names}"),
+            Program::Etcd => format!("etcd runs on {names}"),
+            Program::Unknown => format!("the program of {names} is unknown: no /metrics at the client URL"),
+        }
+    });
+    parts.reduce(|text, part| format!("{text}; {part}"))
 }
 
 fn release(running: &Running) -> Option<Version> {
@@ -85,6 +107,13 @@ pub fn way_back(cluster: &Cluster, is_pod: bool) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn members_are_listed_by_program() {
+        let members = [(Program::Etcd, "c"), (Program::Kelson, "b"), (Program::Etcd, "a")];
+        let text = describe_programs(members.map(|(program, name)| (program, name.to_owned())));
+        assert_eq!(text.as_deref(), Some("Kelson already runs on b; etcd runs on a, c"));
+    }
 
     #[test]
     fn only_releases_from_3_5_to_3_7_can_switch() {

@@ -1,7 +1,9 @@
 //! Describes the start of a member's process: its arguments, variables, limits and view of the file system.
 
+mod command;
+mod image;
 pub mod manifest;
-mod systemd_syntax;
+mod shell;
 pub mod unit;
 
 use std::collections::BTreeMap;
@@ -11,24 +13,10 @@ use std::path::{Path, PathBuf};
 use golang::system_error;
 use settings::yaml;
 
+use command::{Command, UNKNOWN};
+
 /// A larger file is probably a snapshot or a device that was named by mistake.
 const TEXT_BYTES_MAX: u64 = 16 << 20;
-
-/// Programs that run the rest of their command line, on the same files. Container runtimes do not.
-const WRAPPERS: [&str; 12] = [
-    "chrt",
-    "dumb-init",
-    "env",
-    "go-runner",
-    "ionice",
-    "nice",
-    "nohup",
-    "numactl",
-    "prlimit",
-    "stdbuf",
-    "taskset",
-    "tini",
-];
 
 #[derive(Debug, Default)]
 pub struct Launch {
@@ -44,9 +32,12 @@ pub struct Launch {
     pub address_space_bytes_max: Option<u64>,
     /// Remarks on parts of the file that have no effect, or that could not be evaluated.
     pub warnings: Vec<String>,
+    /// The reasons why Kelson cannot start this way.
+    pub failures: Vec<String>,
+    pub is_pod: bool,
     working_dir: PathBuf,
-    /// For a pod, the host path of each mount point. A volume of another kind has no host path.
-    mounts: Option<BTreeMap<PathBuf, Option<PathBuf>>>,
+    /// The host path of each mount point. An image, and a volume other than `hostPath`, have none.
+    mounts: BTreeMap<PathBuf, Option<PathBuf>>,
 }
 
 impl Launch {
@@ -69,44 +60,55 @@ impl Launch {
         Ok(Launch { file: file.to_owned(), arguments, ..Launch::default() })
     }
 
-    pub fn is_pod(&self) -> bool {
-        self.mounts.is_some()
-    }
-
     /// Translates a path of the member's process into a path of this machine.
     pub fn locate(&self, path: impl AsRef<Path>) -> Result<PathBuf, String> {
         let path = self.working_dir.join(path);
-        let Some(mounts) = &self.mounts else { return Ok(path) };
         // A nested mount point sorts after its parent, and hides it.
-        match mounts.iter().rev().find_map(|(point, host)| Some((host, path.strip_prefix(point).ok()?))) {
+        match self.mounts.iter().rev().find_map(|(point, host)| Some((host, path.strip_prefix(point).ok()?)))
+        {
             Some((Some(host), rest)) => Ok(host.components().chain(rest.components()).collect()),
-            _ => Err(format!("no hostPath volume of the pod holds {}", path.display())),
+            _ if self.is_pod => Err(format!("no hostPath volume of the pod holds {}", path.display())),
+            Some((None, _)) => Err(format!("{} is inside RootImage, and cannot be checked", path.display())),
+            None => Ok(path),
         }
     }
 
-    /// Takes the arguments from a command line. Skips wrappers such as `ionice`, and applies the assignments
-    /// of `env`.
-    fn set_command(&mut self, words: &[String]) -> Result<(), String> {
-        let is_etcd = |word: &String| {
-            let name = file_name(Path::new(word));
-            !word.contains([' ', '=']) && (name == "etcd" || name.starts_with("etcd-3"))
+    /// Returns the commands that a command line runs. `words` must not be empty.
+    fn follow(&self, words: Vec<String>) -> Result<Vec<Command>, String> {
+        Command { words, variables: self.variables.clone(), dir: self.working_dir.clone() }.follow(self)
+    }
+
+    /// Takes the arguments, the variables and the directory of etcd from a command line, which may start it through
+    /// wrappers and `sh -c`. Returns all commands that the line runs.
+    fn set_command(&mut self, words: Vec<String>) -> Result<Vec<Command>, String> {
+        let unchecked = |why: &str| {
+            let remedy = "check a copy that has etcd's own command line, with the paths of this machine";
+            format!("{} {why}: {remedy}", self.file.display())
         };
-        let is_wrapped =
-            words.first().is_some_and(|first| WRAPPERS.contains(&file_name(Path::new(first)).as_str()));
-        let program = words.iter().position(is_etcd).filter(|at| *at == 0 || is_wrapped);
-        let Some(program) = program.filter(|at| !self.locate(&words[*at]).is_ok_and(|path| is_script(&path)))
-        else {
-            return Err(format!(
-                "{} does not run etcd directly, and scripts and containers cannot be checked: check a copy that has \
-                 etcd's own command line, with the paths of this machine",
-                self.file.display()
+        let commands = self
+            .follow(words)
+            .map_err(|part| unchecked(&format!("has a script with {part}, which cannot be checked")))?;
+        let is_program =
+            |it: &&Command| it.is_etcd() && !self.locate(&it.words[0]).is_ok_and(|path| is_script(&path));
+        let [etcd] = commands.iter().filter(is_program).collect::<Vec<_>>()[..] else {
+            return Err(unchecked(
+                "does not run etcd directly, and script files and containers cannot be checked",
             ));
         };
-        let assignments = words[..program].iter().filter_map(|word| word.split_once('='));
-        self.variables.extend(assignments.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        self.arguments = words[program + 1..].to_vec();
-        Ok(())
+        let settings = etcd.variables.iter().filter(|(name, _)| name.starts_with("ETCD_"));
+        if etcd.words.iter().chain(settings.map(|(_, value)| value)).any(|text| text.contains(UNKNOWN)) {
+            return Err(unchecked("computes a setting of etcd in a script"));
+        }
+        self.variable_files.retain(|name, _| self.variables.get(name) == etcd.variables.get(name));
+        self.arguments = etcd.words[1..].to_vec();
+        self.variables = etcd.variables.clone();
+        self.working_dir = etcd.dir.clone();
+        Ok(commands)
     }
+}
+
+fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 pub fn file_name(path: &Path) -> String {
@@ -143,17 +145,36 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let script = dir.path().join("etcd");
         std::fs::write(&script, "#!/bin/sh\nexec etcd.real --enable-v2 \"$@\"").unwrap();
+        // `~` stands for a blank inside a word.
         for (command, is_accepted) in [
             ("/opt/etcd-3.6.17 --name=a", true),
             ("/usr/bin/ionice -c2 env A=1 etcd --name=a", true),
+            ("/bin/bash -c GOMAXPROCS=$(nproc)~/usr/bin/etcd~--name=a", true),
+            ("nice sh -e -c mkdir~-p~/var/lib/etcd;N=a;exec~taskset~1~etcd~--name=$N", true),
+            ("bash -ec etcd~--name=$(cat~name)", false),
+            ("bash -ec ETCD_NAME=$(cat~name)~etcd", false),
+            ("bash -c docker~run~image~etcd~--name=a", false),
+            ("bash start.sh etcd --name=a", false),
             ("/usr/bin/podman start -a etcd", false),
             ("docker run --name etcd image /usr/local/bin/etcd --name=a", false),
             (&format!("{} --name=a", script.display()), false),
         ] {
             let mut launch = Launch::default();
-            let result = launch.set_command(&command.split(' ').map(String::from).collect::<Vec<_>>());
-            let arguments = result.ok().map(|()| launch.arguments.join(" "));
+            let result = launch.set_command(command.split(' ').map(|word| word.replace('~', " ")).collect());
+            let arguments = result.ok().map(|_| launch.arguments.join(" "));
             assert_eq!(arguments.as_deref(), is_accepted.then_some("--name=a"), "{command}");
+        }
+    }
+
+    #[test]
+    fn env_changes_the_variables() {
+        for (command, expected) in
+            [("env -u A C=3 etcd", "BC"), ("env -i C=3 etcd", "C"), ("nice etcd", "AB")]
+        {
+            let variables = ["A", "B"].map(|name| (name.to_owned(), String::new())).into();
+            let mut launch = Launch { variables, ..Launch::default() };
+            launch.set_command(command.split(' ').map(String::from).collect()).unwrap();
+            assert_eq!(launch.variables.into_keys().collect::<String>(), expected);
         }
     }
 

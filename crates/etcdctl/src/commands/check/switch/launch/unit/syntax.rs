@@ -7,10 +7,10 @@ use std::str::Chars;
 
 const BLANKS: [char; 2] = [' ', '\t'];
 
-/// Returns the assignments of the section `[Service]`, in order.
-pub fn service_section(text: &str) -> Vec<(String, String)> {
+/// Returns the assignments of the section with the line `heading`, in order.
+pub fn section(text: &str, heading: &str) -> Vec<(String, String)> {
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-    let (mut assignments, mut pending, mut in_service) = (Vec::new(), String::new(), false);
+    let (mut assignments, mut pending, mut is_inside) = (Vec::new(), String::new(), false);
     for line in text.split(['\n', '\r']).filter(|line| !line.trim_start().starts_with(['#', ';'])).chain([""])
     {
         pending += line;
@@ -21,8 +21,8 @@ pub fn service_section(text: &str) -> Vec<(String, String)> {
         }
         let line = std::mem::take(&mut pending);
         if line.trim().starts_with('[') {
-            in_service = line.trim() == "[Service]";
-        } else if let Some((key, value)) = line.split_once('=').filter(|_| in_service) {
+            is_inside = line.trim() == heading;
+        } else if let Some((key, value)) = line.split_once('=').filter(|_| is_inside) {
             assignments.push((key.trim().to_owned(), value.trim().to_owned()));
         }
     }
@@ -79,8 +79,9 @@ pub fn substitute(mut word: &str, variables: &BTreeMap<String, String>) -> Resul
     let mut expanded = String::new();
     while let Some((before, after)) = word.split_once('$') {
         let (value, rest) = match after.strip_prefix('{').and_then(|rest| rest.split_once('}')) {
-            Some((name, rest)) => (value(name), rest),
-            None => ("$", after.strip_prefix('$').unwrap_or(after)),
+            // `${NAME:-default}` stays as it is.
+            Some((name, rest)) if !name.contains(':') => (value(name), rest),
+            _ => ("$", after.strip_prefix('$').unwrap_or(after)),
         };
         expanded.extend([before, value]);
         word = rest;
@@ -157,15 +158,15 @@ mod tests {
     #[test]
     fn continued_lines_skip_comments() {
         let text = "\u{feff}[Service]\r\n\tA = 1\\\r\n# 2\\\r\n3\r\n[Install]\r\nB=4";
-        assert_eq!(joined(service_section(text)), ["A=1 3"]);
+        assert_eq!(joined(section(text, "[Service]")), ["A=1 3"]);
     }
 
     #[test]
     fn commands_split_as_in_the_manual() {
         let variables = [("TWO".to_owned(), "'two two' too".to_owned())].into();
-        let split = words(r#"$TWO ${TWO} $NONE ${NONE} a="b c"\x41 x$TWO $$"#).unwrap();
+        let split = words(r#"$TWO ${TWO} $NONE ${NONE} a="b c"\x41 x$TWO $$ ${NONE:-a}"#).unwrap();
         let all: Vec<String> = split.iter().flat_map(|word| substitute(word, &variables).unwrap()).collect();
-        assert_eq!(all, ["two two", "too", "'two two' too", "", "a=b cA", "x$TWO", "$"]);
+        assert_eq!(all, ["two two", "too", "'two two' too", "", "a=b cA", "x$TWO", "$", "${NONE:-a}"]);
         assert!(words("'a").is_err());
     }
 

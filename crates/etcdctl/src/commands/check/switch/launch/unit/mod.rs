@@ -1,12 +1,16 @@
 //! Reads a systemd service with its drop-ins and environment files. Source: systemd.unit(5).
 
+mod sandbox;
+mod syntax;
+mod syscall_filter;
+
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use golang::system_error;
 
-use super::{Launch, file_name, read_bytes, systemd_syntax as syntax};
+use super::{Launch, file_name, host_name, read_bytes};
 
 /// The directories of system units, highest priority first.
 const SEARCH_PATH: [&str; 8] = [
@@ -20,8 +24,24 @@ const SEARCH_PATH: [&str; 8] = [
     "/lib/systemd/system",
 ];
 
-/// The default of `LimitMEMLOCK`.
-const LOCKED_BYTES_DEFAULT: u64 = 8 << 20;
+/// The settings that create directories, each with its variable and the parent of its directories.
+const DIRECTORIES: [(&str, &str, &str); 5] = [
+    ("CacheDirectory", "CACHE_DIRECTORY", "/var/cache"),
+    ("ConfigurationDirectory", "CONFIGURATION_DIRECTORY", "/etc"),
+    ("LogsDirectory", "LOGS_DIRECTORY", "/var/log"),
+    ("RuntimeDirectory", "RUNTIME_DIRECTORY", "/run"),
+    ("StateDirectory", "STATE_DIRECTORY", "/var/lib"),
+];
+const CREDENTIALS: [&str; 5] = [
+    "ImportCredential",
+    "LoadCredential",
+    "LoadCredentialEncrypted",
+    "SetCredential",
+    "SetCredentialEncrypted",
+];
+
+/// The characters before the program in `ExecStart` that change how it runs.
+const PREFIXES: [char; 5] = ['@', '-', ':', '+', '!'];
 
 /// Reads the unit at `file`, or the installed unit of that name.
 pub fn read(file: &Path) -> Result<Launch, String> {
@@ -32,7 +52,7 @@ struct Unit {
     file: PathBuf,
     /// The name without `.service`: `etcd` or `etcd@instance`.
     stem: String,
-    /// The assignments of the unit file, followed by those of its drop-ins.
+    /// The manager's defaults, followed by the assignments of the unit file and of its drop-ins.
     assignments: Vec<(String, String)>,
 }
 
@@ -50,7 +70,8 @@ impl Unit {
         names.extend(stem.split_once('@').map(|(prefix, _)| format!("{prefix}@.service")));
         let mut candidates = names.iter().flat_map(|name| dirs.iter().map(move |dir| dir.join(name)));
         let file = candidates.find(|file| file.exists()).unwrap_or_else(|| given.to_owned());
-        let mut assignments = syntax::service_section(&read_text(&file)?);
+        let mut assignments = if is_installed { manager_defaults(search_path)? } else { Vec::new() };
+        assignments.extend(syntax::section(&read_text(&file)?, "[Service]"));
 
         names.extend(stem.rmatch_indices('-').map(|(at, _)| format!("{}-.service", &stem[..at])));
         names.push("service".to_owned());
@@ -63,39 +84,72 @@ impl Unit {
             }
         }
         for path in drop_ins.values() {
-            assignments.extend(syntax::service_section(&read_text(path)?));
+            assignments.extend(syntax::section(&read_text(path)?, "[Service]"));
         }
         Ok(Unit { file, stem: stem.to_owned(), assignments })
     }
 
     fn launch(&self) -> Result<Launch, String> {
-        let working_dir = self.expand(self.last("WorkingDirectory").trim_start_matches('-'))?;
+        let working_dir = match self.last("WorkingDirectory").trim_start_matches('-') {
+            "~" => self.account().map(|account| account.home).unwrap_or_default(),
+            dir => self.expand(dir)?,
+        };
         let mut launch = Launch {
             file: self.file.clone(),
             locked_bytes_max: Some(self.locked_bytes_max()),
-            address_space_bytes_max: syntax::limit_bytes(self.last("LimitAS")),
+            address_space_bytes_max: self.limit_bytes("LimitAS"),
             working_dir: Path::new("/").join(working_dir),
             ..Launch::default()
         };
+        self.mount(&mut launch)?;
+        self.check_restrictions(&mut launch)?;
+        self.set_manager_variables(&mut launch)?;
         self.read_variables(&mut launch)?;
-        let command = self.command(&launch.variables)?;
-        launch.set_command(&command)?;
+        launch.set_command(self.command(&launch.variables)?)?;
         Ok(launch)
     }
 
-    fn locked_bytes_max(&self) -> u64 {
-        let is_root = matches!(self.last("User"), "" | "root" | "0");
-        if is_root || self.list("AmbientCapabilities").iter().any(|names| names.contains("CAP_IPC_LOCK")) {
-            return u64::MAX;
+    /// Sets the variables that come from systemd itself, and warns of those that no file shows.
+    fn set_manager_variables(&self, launch: &mut Launch) -> Result<(), String> {
+        let mut set = |name: &str, value: &str| launch.variables.insert(name.to_owned(), value.to_owned());
+        for (name, value) in self.words("DefaultEnvironment")?.iter().filter_map(|word| word.split_once('='))
+        {
+            set(name, value);
         }
-        syntax::limit_bytes(self.last("LimitMEMLOCK")).unwrap_or(LOCKED_BYTES_DEFAULT)
+        if let Some(account) = self.account().filter(|_| !self.last("User").is_empty()) {
+            set("USER", &account.name);
+            set("LOGNAME", &account.name);
+            set("HOME", &account.home);
+            set("SHELL", &account.shell);
+        }
+        for (name, dirs) in self.directories()? {
+            set(name, &dirs.join(":"));
+        }
+        if CREDENTIALS.iter().any(|key| !self.last(key).is_empty()) {
+            set("CREDENTIALS_DIRECTORY", &self.specifier('d')?);
+        }
+        let sets_variables = self.list("ExecStartPre").iter().any(|line| line.contains("set-environment"));
+        let unseen = ["PassEnvironment", "PAMName"].into_iter().filter(|key| !self.last(key).is_empty());
+        for source in unseen.chain(sets_variables.then_some("systemctl set-environment")) {
+            launch.warnings.push(format!("variables of {source} not checked: check a copy that lists them"));
+        }
+        Ok(())
     }
 
-    /// Sets the variables. Environment files override `Environment`, wherever the unit names them.
-    fn read_variables(&self, launch: &mut Launch) -> Result<(), String> {
-        if let Some(dir) = self.words("StateDirectory")?.first() {
-            launch.variables.insert("STATE_DIRECTORY".to_owned(), format!("/var/lib/{dir}"));
+    /// Returns the directories that systemd creates for the unit, by the variable that lists them.
+    fn directories(&self) -> Result<Vec<(&'static str, Vec<String>)>, String> {
+        let mut all = Vec::new();
+        for (key, variable, parent) in DIRECTORIES {
+            // The part after a colon names a symbolic link.
+            let path = |word: &String| format!("{parent}/{}", word.split(':').next().unwrap_or_default());
+            let dirs: Vec<String> = self.words(key)?.iter().map(path).collect();
+            all.extend((!dirs.is_empty()).then_some((variable, dirs)));
         }
+        Ok(all)
+    }
+
+    /// Sets the unit's variables. Environment files override `Environment`, wherever the unit names them.
+    fn read_variables(&self, launch: &mut Launch) -> Result<(), String> {
         for word in self.words("Environment")? {
             launch.variables.extend(word.split_once('=').map(|(name, value)| (name.into(), value.into())));
         }
@@ -120,9 +174,8 @@ impl Unit {
         else {
             return Err(self.invalid("[Service] needs exactly one ExecStart; to replace it, a drop-in begins with an empty `ExecStart=`"));
         };
-        let program = first.trim_start_matches(['@', '-', ':', '+', '!']);
-        let prefixes = &first[..first.len() - program.len()];
-        let mut command = vec![program.to_owned()];
+        let prefixes = self.prefixes();
+        let mut command = vec![first.trim_start_matches(PREFIXES).to_owned()];
         // With `@`, the first argument is the name of the process. `:` turns substitution off.
         for word in arguments.iter().skip(usize::from(prefixes.contains('@'))) {
             match prefixes.contains(':') {
@@ -135,12 +188,25 @@ impl Unit {
         Ok(command)
     }
 
+    fn prefixes(&self) -> String {
+        let command = self.last("ExecStart").trim_start_matches(['"', '\'']);
+        command.chars().take_while(|c| PREFIXES.contains(c)).collect()
+    }
+
+    fn values(&self, key: &str) -> impl DoubleEndedIterator<Item = &str> {
+        self.assignments.iter().filter(move |(name, _)| name == key).map(|(_, value)| value.as_str())
+    }
+
     /// Returns the values of `key` after its last empty assignment, which resets the list.
     fn list(&self, key: &str) -> Vec<&str> {
-        let values = self.assignments.iter().filter(|(name, _)| name == key).map(|(_, value)| value.as_str());
-        let mut list: Vec<&str> = values.rev().take_while(|value| !value.is_empty()).collect();
+        let mut list: Vec<&str> = self.values(key).rev().take_while(|value| !value.is_empty()).collect();
         list.reverse();
         list
+    }
+
+    /// Returns whether a switch is on. Values other than booleans select a mode, as in `PrivateUsers=self`.
+    fn is_on(&self, key: &str) -> bool {
+        !matches!(self.last(key).to_lowercase().as_str(), "" | "0" | "no" | "n" | "false" | "f" | "off")
     }
 
     fn last(&self, key: &str) -> &str {
@@ -167,7 +233,7 @@ impl Unit {
 
     fn specifier(&self, letter: char) -> Result<String, String> {
         let (prefix, instance) = self.stem.split_once('@').unwrap_or((&self.stem, ""));
-        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let host = host_name();
         Ok(match letter {
             '%' => "%".into(),
             'H' => host,
@@ -196,6 +262,24 @@ impl Unit {
     fn invalid(&self, why: &str) -> String {
         format!("{}: {why}", self.file.display())
     }
+}
+
+/// Returns the settings such as `DefaultEnvironment` from `system.conf` and its drop-ins. Source:
+/// systemd-system.conf(5).
+fn manager_defaults(search_path: &[PathBuf]) -> Result<Vec<(String, String)>, String> {
+    let files = search_path.iter().map(|dir| dir.with_file_name("system.conf"));
+    let mut drop_ins = BTreeMap::new();
+    for file in files.clone() {
+        for path in matching(&file.with_extension("conf.d").join("*.conf"))? {
+            drop_ins.entry(file_name(&path)).or_insert(path);
+        }
+    }
+    let mut assignments = Vec::new();
+    for path in files.filter(|file| file.exists()).take(1).chain(drop_ins.into_values()) {
+        assignments.extend(syntax::section(&read_text(&path)?, "[Manager]"));
+    }
+    assignments.retain(|(key, _)| key.starts_with("Default"));
+    Ok(assignments)
 }
 
 fn read_environment_file(path: &Path, launch: &mut Launch) -> Result<(), String> {
@@ -269,6 +353,96 @@ mod tests {
             assert_eq!(launch.variables.values().collect::<Vec<_>>(), ["--name n", "x", "2"]);
             assert_eq!(launch.variable_files, BTreeMap::from([("A".to_owned(), root.join("etcd.env"))]));
             assert!(launch.warnings[0].starts_with("systemd ignores D"));
+        }
+    }
+
+    /// Returns the start of a unit with `lines`, which are separated by `;;`. `ExecStart` defaults to etcd.
+    fn launch_of(lines: &str) -> Launch {
+        let command = if lines.contains("ExecStart=") { "" } else { "ExecStart=/bin/etcd" };
+        let text = format!("[Service]\n{command}\n{}", lines.replace(";;", "\n"));
+        let assignments = syntax::section(&text, "[Service]");
+        Unit { file: "etcd.service".into(), stem: "etcd".into(), assignments }.launch().unwrap()
+    }
+
+    #[test]
+    fn the_unit_of_rpm_systems_starts_etcd_through_bash() {
+        let launch = launch_of(
+            r#"Environment="A=a b" B=c;;ExecStart=/bin/bash -c "GOMAXPROCS=$(nproc) /usr/bin/etcd --name=\"${A}\" $B""#,
+        );
+        assert_eq!(launch.arguments, ["--name=a b", "c"]);
+    }
+
+    #[test]
+    fn systemd_defines_variables_for_the_user_and_the_directories() {
+        let launch = launch_of(
+            "User=0;;WorkingDirectory=~;;StateDirectory=a b:link;;RuntimeDirectory=%p;;LoadCredential=key:/key;;\
+             ExecStart=etcd $USER ${STATE_DIRECTORY} ${RUNTIME_DIRECTORY} ${CREDENTIALS_DIRECTORY}/key",
+        );
+        let expected = ["root", "/var/lib/a:/var/lib/b", "/run/etcd", "/run/credentials/etcd.service/key"];
+        assert_eq!(launch.arguments, expected);
+        assert_eq!(launch.locate("data").unwrap(), Path::new("/root/data"));
+        assert!(launch_of("PassEnvironment=ETCD_NAME").warnings[0].contains("PassEnvironment"));
+    }
+
+    #[test]
+    fn the_manager_supplies_defaults_to_installed_units() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, text) in [
+            ("system/etcd.service", "[Service]\nUser=nobody\nEnvironment=B=unit\nExecStart=etcd $A $B"),
+            ("system.conf", "[Manager]\nDefaultEnvironment=A=1 B=2\nDefaultLimitMEMLOCK=1M"),
+            ("system.conf.d/more.conf", "[Manager]\nDefaultLimitMEMLOCK=2M"),
+        ] {
+            std::fs::create_dir_all(dir.path().join(name).parent().unwrap()).unwrap();
+            std::fs::write(dir.path().join(name), text).unwrap();
+        }
+        let launch = Unit::find(Path::new("etcd"), &[dir.path().join("system")]).unwrap().launch().unwrap();
+        assert_eq!((launch.arguments.join(" "), launch.locked_bytes_max), ("1 unit".into(), Some(2 << 20)));
+    }
+
+    #[test]
+    fn only_an_effective_capability_lifts_the_limit_of_locked_memory() {
+        for (lines, is_lifted) in [
+            ("", true),
+            ("User=nobody", false),
+            ("DynamicUser=yes", false),
+            ("PrivateUsers=true", false),
+            ("SecureBits=noroot", false),
+            ("CapabilityBoundingSet=", false),
+            ("CapabilityBoundingSet=CAP_CHOWN", false),
+            ("CapabilityBoundingSet=~CAP_CHOWN", true),
+            ("CapabilityBoundingSet=cap_ipc_lock;;CapabilityBoundingSet=CAP_CHOWN", true),
+            ("CapabilityBoundingSet=CAP_IPC_LOCK;;CapabilityBoundingSet=~CAP_IPC_LOCK", false),
+            ("CapabilityBoundingSet=;;CapabilityBoundingSet=~", true),
+            ("User=nobody;;AmbientCapabilities=CAP_IPC_LOCK", true),
+            ("User=nobody;;AmbientCapabilities=~CAP_IPC_LOCK", false),
+            ("User=nobody;;AmbientCapabilities=CAP_IPC_LOCK;;AmbientCapabilities=", false),
+            ("User=nobody;;ExecStart=!/bin/etcd", true),
+            ("User=nobody;;ExecStart=!!/bin/etcd", false),
+            ("User=nobody;;CapabilityBoundingSet=;;ExecStart=+/bin/etcd", true),
+        ] {
+            assert_eq!(launch_of(lines).locked_bytes_max == Some(u64::MAX), is_lifted, "{lines}");
+        }
+    }
+
+    #[test]
+    fn paths_follow_the_mounts_of_the_unit() {
+        let launch =
+            launch_of("RootDirectory=/jail;;BindPaths=/disk:/data -/absent:/pki;;StateDirectory=etcd");
+        let located = ["/data/a", "/pki/a", "/var/lib/etcd/a"].map(|path| launch.locate(path).unwrap());
+        assert_eq!(located, ["/disk/a", "/jail/pki/a", "/var/lib/etcd/a"].map(PathBuf::from));
+        assert!(launch_of("RootImage=/etcd.raw").locate("/data").is_err());
+    }
+
+    #[test]
+    fn restrictions_that_only_etcd_survives_are_failures() {
+        for (lines, failures) in [
+            ("SystemCallFilter=~statx", 1),
+            ("SystemCallFilter=~statx;;SystemCallFilter=", 0),
+            ("SystemCallFilter=~statx;;ExecStart=+/bin/etcd", 0),
+            ("NoExecPaths=/;;ExecPaths=/bin/etcd", 1),
+            ("NoExecPaths=/;;ExecPaths=/bin/etcd /usr/lib", 0),
+        ] {
+            assert_eq!(launch_of(lines).failures.len(), failures, "{lines}");
         }
     }
 }
