@@ -10,12 +10,15 @@ mod open_file;
 mod parallel;
 mod prefetch;
 mod real;
+pub mod syscall_filter;
+mod unreadable_page;
 
 pub use capacity::Capacity;
 pub use mem::MemDisk;
 pub use parallel::on_all_cores;
 pub use prefetch::prefetch_cache_lines;
 pub use real::RealDisk;
+pub use unreadable_page::{UnreadablePage, on_unreadable_page};
 
 use std::io;
 use std::ops::Range;

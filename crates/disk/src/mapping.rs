@@ -4,12 +4,13 @@ use std::ffi::c_void;
 use std::fs;
 use std::io;
 use std::ops::Range;
+use std::os::fd::AsRawFd;
 use std::ptr::NonNull;
 
 use rustix::mm::{Advice, MapFlags, MlockFlags, ProtFlags, madvise, mlock_with, mmap, munmap};
 use rustix::param::page_size;
 
-use crate::Mapping;
+use crate::{Mapping, unreadable_page};
 
 /// Linux cuts a prefetch off at the device's read-ahead size, which is this by default.
 const PREFETCH_BYTES_MAX: u64 = 128 << 10;
@@ -28,6 +29,7 @@ unsafe impl Send for Reservation {}
 unsafe impl Sync for Reservation {}
 
 impl Reservation {
+    /// Maps `file`, which must stay open for an unreadable page to be reported with its name.
     pub(crate) fn new(file: &fs::File, reserve_bytes: u64) -> io::Result<Reservation> {
         let reserve_bytes = usize::try_from(reserve_bytes)
             .ok()
@@ -40,6 +42,7 @@ impl Reservation {
         // SAFETY: the range is exactly the mapping made above.
         let _ = unsafe { madvise(base, reserve_bytes, Advice::Random) };
         let base = NonNull::new(base.cast::<u8>()).ok_or_else(|| io::Error::other("mapped at address 0"))?;
+        unreadable_page::register(base.addr().get(), reserve_bytes, file.as_raw_fd());
         Ok(Reservation { base, reserve_bytes })
     }
 
@@ -100,6 +103,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
+        unreadable_page::unregister(self.base.addr().get());
         // SAFETY: the range is the one mmap returned, unmapped once; slices borrow `self`, so none is left.
         let unmapped = unsafe { munmap(self.base.as_ptr().cast(), self.reserve_bytes) };
         debug_assert!(unmapped.is_ok(), "munmap of our own range failed: {unmapped:?}");

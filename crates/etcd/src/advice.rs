@@ -136,14 +136,14 @@ fn known_help(error: &str, machine: Machine, id: Option<MemberId>) -> Option<Str
     BY_TEXT.iter().find(|(parts, _)| has_any(parts)).map(|(_, help)| (*help).to_owned())
 }
 
-fn replace_or_restore(replace: &Repair) -> String {
+pub fn replace_or_restore(replace: &Repair) -> String {
     format!(
         "replace this member: {replace}. Without a healthy majority of other members: {}",
         Repair::Restore
     )
 }
 
-fn replacement(config: &Config, id: Option<MemberId>) -> Repair {
+pub fn replacement(config: &Config, id: Option<MemberId>) -> Repair {
     Repair::Replace { id, machine: config.machine() }
 }
 

@@ -23,6 +23,7 @@ mod notify;
 mod signals;
 mod start;
 mod tcp_gateway;
+mod unreadable_page;
 mod unsynced_disk;
 mod version;
 

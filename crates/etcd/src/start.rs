@@ -36,6 +36,8 @@ const FOR_EVER: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 /// Runs the member until it stops. Does not return if a signal stops it.
 pub fn run(mut settings: Settings) -> ExitCode {
     raise_descriptor_limit();
+    // The first call may fork, which is cheap only now.
+    server::low_priority::is_available();
     let immediate_exit =
         signals::ignore_others().and_then(|()| ImmediateExit::begin()).unwrap_or_else(|error| {
             logging::fatal_error(
@@ -193,6 +195,7 @@ async fn wait_for_stop(mut stop: watch::Receiver<bool>) {
 
 /// Starts the member on a blocking thread, because reading the data directory may take minutes.
 async fn start(config: Config, network: Arc<PeerNetwork>, metrics: Metrics) -> Member {
+    crate::unreadable_page::log_as_fatal(&config);
     let runtime = Handle::current();
     let disk: Arc<dyn Disk> = match config.unsafe_no_fsync {
         true => Arc::new(UnsyncedDisk(RealDisk)),

@@ -18,5 +18,9 @@ pub mod status;
 
 /// Runs a command line and returns the exit code. `args` excludes the program's name.
 pub fn run(args: Vec<Vec<u8>>) -> u8 {
+    disk::on_unreadable_page(|page| {
+        let hint = format!("{}. Repeat the command with an intact copy or a snapshot", page.advice());
+        cobra::print_diagnostic(format!("Error: {}", cobra::hint::append(page, Some(hint))));
+    });
     cobra::execute(&commands::ROOT, &args)
 }

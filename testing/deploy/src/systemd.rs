@@ -26,8 +26,8 @@ fn in_machine(side: &Side, unit: &str) -> Result<Transcript, String> {
     let mut transcript = Transcript::new(side.name);
     let host = Machine::boot(&side.programs, |root| install_files(root, unit))?;
     let mut member = Member { host };
-    let steps: [Step; 6] =
-        [shipped_unit, environment, restarts_and_signals, wrong_files, reboot, course_unit];
+    let steps: [Step; 7] =
+        [shipped_unit, environment, restarts_and_signals, hardened, wrong_files, reboot, course_unit];
     for step in steps {
         step(&mut member, &mut transcript)
             .map_err(|error| format!("{}: {error}\n{}", side.name, member.journal()))?;
@@ -239,6 +239,23 @@ fn restarts_and_signals(member: &mut Member, transcript: &mut Transcript) -> Res
     })?;
     transcript.note("ended by SIGTERM", member.show("etcd", &["Result", "NRestarts", "ExecMainStatus"])?);
     member.must(&["start", "etcd"])
+}
+
+/// Runs the member under the system call filter that `systemd-analyze security` recommends.
+fn hardened(member: &mut Member, transcript: &mut Transcript) -> Result<(), String> {
+    let filter = "SystemCallFilter=@system-service\nSystemCallFilter=~@privileged @resources";
+    drop_in(member, &format!("[Service]\nRestart=no\n{filter}\nMemoryDenyWriteExecute=yes\n"))?;
+    member.must(&["restart", "etcd"])?;
+    for command in ["put filtered yes", "compaction --physical 3", "defrag", "endpoint hashkv"] {
+        let ran = member.etcdctl(&command.split(' ').collect::<Vec<_>>())?;
+        transcript.expect(
+            &format!("{command} under a filter"),
+            format!("exit code {}", ran.code),
+            "exit code 0",
+        )?;
+    }
+    restart_as_shipped(member)?;
+    member.must(&["restart", "etcd"])
 }
 
 fn wrong_files(member: &mut Member, transcript: &mut Transcript) -> Result<(), String> {

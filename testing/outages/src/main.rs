@@ -9,6 +9,7 @@ mod certificates;
 mod disks;
 mod evidence;
 mod http;
+mod machines;
 mod member;
 mod peers;
 mod remedy;
@@ -24,8 +25,14 @@ use support::failure::{During, Outcome, fail};
 
 type Scenario = (&'static str, fn(&Site) -> Outcome);
 
-const SCENARIOS: &[&[Scenario]] =
-    &[certificates::SCENARIOS, disks::SCENARIOS, peers::SCENARIOS, space::SCENARIOS, starts::SCENARIOS];
+const SCENARIOS: &[&[Scenario]] = &[
+    certificates::SCENARIOS,
+    disks::SCENARIOS,
+    machines::SCENARIOS,
+    peers::SCENARIOS,
+    space::SCENARIOS,
+    starts::SCENARIOS,
+];
 
 /// The programs and directories of one scenario.
 #[derive(Clone)]

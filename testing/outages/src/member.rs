@@ -28,6 +28,8 @@ pub struct Member {
     pub flags: Vec<String>,
     /// If set, each start mounts an empty tmpfs of this size as the data directory, in a new mount namespace.
     pub disk_bytes: Option<u64>,
+    /// If not empty, a command line that each start appends the program to.
+    pub launcher: Vec<String>,
     process: Option<Process>,
 }
 
@@ -50,6 +52,7 @@ pub fn plan<const N: usize>(site: &Site, peer_scheme: &str) -> Outcome<[Member; 
             peer_url,
             flags: vec![],
             disk_bytes: None,
+            launcher: vec![],
             process: None,
         }
     });
@@ -117,6 +120,11 @@ impl Member {
         const MOUNT_AND_RUN: &str =
             r#"mkdir -p data && mount -t tmpfs -o "size=$0,mode=700" none data && exec "$@""#;
         let etcd = self.site.programs.join("etcd");
+        if let [launcher, arguments @ ..] = &self.launcher[..] {
+            let mut command = Command::new(launcher);
+            command.args(arguments).arg(etcd);
+            return command;
+        }
         let Some(bytes) = self.disk_bytes else { return Command::new(etcd) };
         let mut command = Command::new("unshare");
         command.args(["--mount", "sh", "-c", MOUNT_AND_RUN, &bytes.to_string()]).arg(etcd);

@@ -76,7 +76,10 @@ impl RotatedFile {
 /// only root may change the owner.
 fn copy_mode_and_owner(file: &File, model: &Metadata) {
     let _ = file.set_permissions(model.permissions());
-    let _ = fchown(file, Some(model.uid()), Some(model.gid()));
+    // A system call filter may kill the process for `fchown`, so make the call only if it changes something.
+    if file.metadata().is_ok_and(|new| (new.uid(), new.gid()) != (model.uid(), model.gid())) {
+        let _ = fchown(file, Some(model.uid()), Some(model.gid()));
+    }
 }
 
 fn open(path: &Path) -> io::Result<File> {

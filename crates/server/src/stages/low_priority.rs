@@ -3,10 +3,13 @@
 //! A low priority is not enough, because Linux lets a running thread keep its CPU for some milliseconds
 //! whatever its priority. Long jobs therefore also sleep briefly at intervals: see [`Throttle`].
 
+use std::env;
 use std::io;
+use std::sync::LazyLock;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use disk::syscall_filter;
 use tokio::sync::oneshot;
 
 use crate::error::Error;
@@ -15,8 +18,10 @@ use crate::state::allowance::Allowance;
 /// At this niceness a thread gets about a third of the CPU time of a competing normal thread. A higher value
 /// hurts: the thread may briefly hold a shared lock, and it also yields to all other programs. At 10,
 /// `etcdctl snapshot save` takes three times as long as with etcd if four programs keep two CPUs busy.
-#[cfg(target_os = "linux")]
 const NICENESS: i32 = 5;
+
+/// The value `try` permits the probe of [`is_available`] in a service of systemd.
+const PROBE_VARIABLE: &str = "KELSON_LOW_PRIORITY";
 
 /// A throttled job sleeps for `SLEEP` after each `WORK`, about a tenth of its time.
 const WORK: Duration = Duration::from_millis(1);
@@ -127,11 +132,33 @@ pub async fn run_at_normal_priority<T: Send + 'static>(
     finished.await.map_err(|_| Error::Stopped)
 }
 
-/// Lowers the priority of the calling thread permanently. Has an effect only on Linux, where priorities are
-/// per thread.
+/// Lowers the priority of the calling thread permanently, unless a system call filter may forbid that.
 pub fn lower_priority() {
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
+    if is_available()
+        && let Err(error) = rustix::process::setpriority_process(None, NICENESS)
+    {
         tracing::debug!(%error, "failed to lower a thread's priority");
     }
+}
+
+/// Returns whether it is safe to lower a priority. etcd never does, so a filter written for etcd may kill the
+/// process for it. The first call may fork, and should be made while the process is small.
+pub fn is_available() -> bool {
+    static IS_AVAILABLE: LazyLock<bool> = LazyLock::new(|| {
+        // The filters of systemd kill by default, so a probe would leave an audit record at every start. Those of
+        // container runtimes return an error.
+        let is_service = env::var_os("INVOCATION_ID").is_some();
+        let may_probe = !is_service || env::var_os(PROBE_VARIABLE).is_some_and(|value| value == "try");
+        let is_available =
+            !syscall_filter::is_present() || (may_probe && syscall_filter::allows_setpriority(NICENESS));
+        if !is_available {
+            let help = (!may_probe).then(|| format!("if the filter allows it, set {PROBE_VARIABLE}=try"));
+            tracing::info!(
+                help,
+                "background work runs at normal priority, because a system call filter may forbid setpriority"
+            );
+        }
+        is_available
+    });
+    *IS_AVAILABLE
 }

@@ -27,6 +27,12 @@ pub fn check(file: Option<&Path>, cluster: Option<&Cluster>, report: &mut Report
         let text = "no backup named: run `etcdctl snapshot save before.db` and pass `--backup before.db`";
         return report.warn(Check::Backup, text);
     };
+    disk::on_unreadable_page(|page| {
+        cobra::print_diagnostic(format!(
+            "Error: {}",
+            cobra::hint::append(page, Some(page.advice().to_owned()))
+        ));
+    });
     match verify(file, cluster) {
         Ok(details) => report.ok(Check::Backup, format!("backup {} is intact ({details})", file.display())),
         Err(error) => {
