@@ -290,7 +290,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "a hardened unit that starts etcd through bash",
         form: Form::Rpm,
-        flags: &[CLIENT_TLS],
+        flags: &[CLIENT_TLS, PEER_TLS],
         expected: Ready("log of member m0 is intact"),
         ..PLAIN
     },
