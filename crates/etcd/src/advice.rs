@@ -6,6 +6,7 @@ use server::{BootError, Config, Failure, FailureKind, Machine, MemberId, Repair}
 /// Compat: etcd's title for a start that fails because of its flags, its ports or the other members. Scripts and
 /// searches match it.
 pub const START_FAILED: &str = "discovery failed";
+const LOST_DATA: &str = "this member has lost data";
 
 pub const CHECK_SETTINGS: &str =
     "correct the setting that the error names, and start again; etcd --help describes the flags";
@@ -152,7 +153,10 @@ pub fn for_boot(error: &BootError, config: &Config) -> Advice {
     let damaged =
         || format!("if the data is damaged, keep a copy of it, and {}", replace_or_restore(&replace));
     let (title, otherwise) = match error {
-        BootError::AlreadyBootstrapped(id) => return Advice::new(START_FAILED, lost_data(config, *id)),
+        BootError::AlreadyBootstrapped(id) => return Advice::new(START_FAILED, lost_data(config, Some(*id))),
+        BootError::LostData { listed_as, .. } => {
+            return Advice::new(LOST_DATA, lost_data(config, *listed_as));
+        }
         BootError::Config(_) => (START_FAILED, CHECK_SETTINGS.to_owned()),
         BootError::Io { .. } => ("failed to start the member", CHECK_DISK.to_owned()),
         // Compat: these two titles are etcd's.
@@ -174,8 +178,25 @@ pub fn for_failure(failure: &Failure, config: &Config, id: MemberId) -> Advice {
         |first: &str| format!("{first}. If it stops here again, {}", replace_or_restore(&replace));
     let (title, otherwise) = match failure.kind {
         FailureKind::LostData { listed_as } => {
-            return Advice::new("this member has lost data", lost_data(config, listed_as));
+            return Advice::new(LOST_DATA, lost_data(config, Some(listed_as)));
         }
+        FailureKind::BehindAfterReset => (
+            "the leader has data that this member lacks",
+            format!(
+                "this member was once restored or forced. If members from before that still run, stop them, restore \
+                 them too or let them join as new members, and start this member again. Otherwise it has lost data, \
+                 so {}",
+                replace_or_restore(&replace)
+            ),
+        ),
+        FailureKind::DirectoryGone => (
+            "the data directory is gone",
+            format!(
+                "if the directory was moved or unmounted, put it back before you start again: a lone member would \
+                 start empty. If it is lost, {}",
+                replace_or_restore(&replace)
+            ),
+        ),
         FailureKind::Log => ("failed to write the write-ahead log", CHECK_DISK.to_owned()),
         FailureKind::Database => {
             ("failed to use the database file", if_it_recurs("check the disk with dmesg, and start again"))
@@ -192,12 +213,14 @@ pub fn for_failure(failure: &Failure, config: &Config, id: MemberId) -> Advice {
     Advice::new(title, known_help(&failure.error, config.machine(), Some(id)).unwrap_or(otherwise))
 }
 
-fn lost_data(config: &Config, listed_as: MemberId) -> String {
+fn lost_data(config: &Config, listed_as: Option<MemberId>) -> String {
     format!(
         "this member has run before, but {} lacks the data that its cluster relies on. Check that this is the right \
-         directory, and that its disk is mounted. If the data is lost, {}",
+         directory, and that its disk is mounted. If the data is lost, {}. The file {mark} prevents further starts; \
+         these steps clear it. Only if the other members' data is to be given up: stop them all, and delete {mark}",
         config.data_dir.display(),
-        replace_or_restore(&replacement(config, Some(listed_as)))
+        replace_or_restore(&replacement(config, listed_as)),
+        mark = config.lost_data_mark().display()
     )
 }
 

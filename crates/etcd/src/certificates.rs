@@ -47,10 +47,10 @@ fn describe(trouble: CertificateTrouble, data_dir: &Path) -> Condition {
             } else {
                 "replace the file and its key (under kubeadm: kubeadm certs renew all); this member needs no restart"
             };
-            condition(message, help, &file, if is_authority { "authority" } else { "certificate" })
-                .with("issued-to", subject)
-                .with("not-before", start)
-                .with("not-after", end)
+            let condition =
+                condition(message, help, &file, if is_authority { "authority" } else { "certificate" });
+            let condition = if state == Validity::Expired { condition.failing_requests() } else { condition };
+            condition.with("issued-to", subject).with("not-before", start).with("not-after", end)
         }
     }
 }

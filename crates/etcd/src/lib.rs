@@ -9,6 +9,7 @@ mod banner;
 mod certificates;
 mod commands;
 mod data_dir;
+mod data_dir_watch;
 mod default_host;
 mod discovery;
 mod edge_config;

@@ -16,6 +16,7 @@ use std::time::Instant;
 
 use golang::system_error;
 use serde_json::Value;
+use server::{Conditions, FailuresExplained};
 use settings::Note;
 pub use settings::log_options::Level;
 use settings::log_options::{Format, LogOptions};
@@ -49,6 +50,12 @@ pub struct Logger {
 
 static CONFIGURED: OnceLock<Logger> = OnceLock::new();
 static BOOTSTRAP: OnceLock<Logger> = OnceLock::new();
+static EXPLAINED: OnceLock<FailuresExplained> = OnceLock::new();
+
+/// From now on, thins out the warnings about failed requests while one of these conditions explains them.
+pub fn consult(conditions: &Conditions) {
+    EXPLAINED.get_or_init(|| conditions.failures_explained());
+}
 
 /// Returns the active logger. Before [`configure`], it writes JSON to stderr at level `info`.
 pub fn current() -> &'static Logger {
@@ -84,7 +91,11 @@ pub fn note(Note { level, caller, message, fields }: Note) {
 impl Logger {
     pub fn write(&self, record: &Record<'_>) {
         if record.level < self.level
-            || !self.retries.admits(record, Instant::now())
+            || !self.retries.admits(
+                record,
+                EXPLAINED.get().is_some_and(FailuresExplained::get),
+                Instant::now(),
+            )
             || !self.sampler.admits(record)
         {
             return;

@@ -95,6 +95,21 @@ fn a_variable_beside_its_flag_is_fatal() {
     assert!(stderr.contains(r#""level":"fatal""#) && stderr.contains("ETCD_NAME"), "{stderr}");
 }
 
+/// A directory of the v2 proxy causes a panic, as in etcd.
+#[test]
+fn a_panic_ends_with_a_fatal_line_that_has_help() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    std::fs::create_dir(dir.path().join("proxy")).expect("created");
+    let output = run(&[&format!("--data-dir={}", dir.path().display())]);
+    assert_eq!(output.status.code(), Some(2));
+    let stderr = text(&output.stderr);
+    let last = stderr.lines().last().unwrap_or_default();
+    assert!(
+        last.contains(r#""level":"fatal""#) && last.contains(r#""help":"--data-dir belongs"#),
+        "{stderr}"
+    );
+}
+
 /// Retries on EINTR, which calls with a timeout return when a paused machine resumes.
 fn retry_interrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {

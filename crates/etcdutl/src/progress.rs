@@ -8,8 +8,6 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use golang::number::human_bytes;
-
 use crate::log::{self, Level, Value};
 
 /// Work that is shorter than this is not reported.
@@ -41,12 +39,17 @@ impl Progress {
 fn report(task: &str, elapsed: Duration, done_bytes: u64, total_bytes: u64) {
     let mut fields = vec![("elapsed", Value::text(format!("{}s", elapsed.as_secs())))];
     if done_bytes > 0 || total_bytes > 0 {
-        fields.push(("done", Value::text(human_bytes(done_bytes))));
+        fields.push(("done", Value::text(mebibytes(done_bytes))));
     }
     if total_bytes > 0 {
-        fields.push(("total", Value::text(human_bytes(total_bytes))));
+        fields.push(("total", Value::text(mebibytes(total_bytes))));
     }
     log::line(Level::Info, "progress.rs", task, &fields);
+}
+
+/// Formats a size in one fixed unit, so that successive reports can be compared.
+fn mebibytes(bytes: u64) -> String {
+    format!("{} MiB", bytes >> 20)
 }
 
 /// A thread that calls a function periodically until this is dropped.

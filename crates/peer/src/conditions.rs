@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use membership::{MemberId, Repair};
+use membership::{Machine, MemberId, Repair};
 use server::{Condition, ConditionKind};
 
 use crate::headers::parse_id;
@@ -17,28 +17,46 @@ const URL_CHARS_MAX: usize = 200;
 
 pub fn report_unreachable(local: &Local, id: MemberId, url: &str, error: &str) {
     let name = local.server().member_name(id);
-    let help = if error.contains("first record does not look like") {
-        format!(
+    let tls_help = if error.contains("first record does not look like") {
+        Some(format!(
             "{name} does not use TLS at {url}: correct its --listen-peer-urls, or run etcdctl member update {id}"
-        )
+        ))
     } else if error.contains("remote error: tls") {
-        format!(
+        Some(format!(
             "{name} rejects this member: renew --peer-cert-file here, or correct --peer-trusted-ca-file there"
-        )
+        ))
     } else if error.contains("x509: ") {
-        format!(
+        Some(format!(
             "this member rejects {name}: renew --peer-cert-file there, or correct --peer-trusted-ca-file here"
-        )
+        ))
     } else {
-        format!(
+        None
+    };
+    let unreachable = |help| Condition::new(ConditionKind::PeerUnreachable, "peer does not answer", help);
+    let condition = match tls_help {
+        Some(help) => unreachable(help).cutting_off(url),
+        None => unreachable(format!(
             "start {name}; if it runs, read its log and check the network and TLS to {url}; if it is lost for good, \
              and the cluster has a leader: etcdctl member remove {id}"
-        )
+        )),
     };
-    let condition = Condition::new(ConditionKind::PeerUnreachable, "peer does not answer", help)
+    let condition = condition.with("peer", name).with("url", url).with("error", error);
+    local.server().conditions().report(condition.about(id), LIFETIME);
+}
+
+/// Reports a peer that has this cluster's id, but does not have this member in its list.
+pub fn report_disowned(local: &Local, id: MemberId, url: &str) {
+    let name = local.server().member_name(id);
+    let help = format!(
+        "compare etcdctl member list here and on {name}. If {name} is catching up, wait. If it lists only itself, it \
+         runs a cluster of its own. If it was restored on purpose, stop this member, and let it join {name} as a new \
+         one. If it has lost its data: {}",
+        Repair::Replace { id: Some(id), machine: Machine::remote(&name, url) }
+    );
+    let condition = Condition::new(ConditionKind::PeerUnreachable, "peer does not know this member", help)
+        .cutting_off(url)
         .with("peer", name)
-        .with("url", url)
-        .with("error", error);
+        .with("url", url);
     local.server().conditions().report(condition.about(id), LIFETIME);
 }
 
@@ -58,6 +76,7 @@ pub fn report_clock_drift(local: &Local, id: MemberId, drift: Duration) {
 /// malformed `cluster_id`, which no etcd sends.
 pub fn report_foreign(local: &Local, cluster_id: &str, urls: &str) {
     let Some(cluster_id) = parse_id(cluster_id, 16) else { return };
+    let urls: String = urls.chars().take(URL_CHARS_MAX).collect();
     let help = format!(
         "a peer URL is wrong, or one side was started with an old data directory or another --initial-cluster or \
          --initial-cluster-token. Compare etcdctl member list on both, and keep the cluster that holds your clients' \
@@ -65,7 +84,8 @@ pub fn report_foreign(local: &Local, cluster_id: &str, urls: &str) {
         Repair::replace_unknown()
     );
     let condition = Condition::new(ConditionKind::ForeignPeers, "foreign peers", help)
-        .with("url", urls.chars().take(URL_CHARS_MAX).collect::<String>())
+        .cutting_off(&urls)
+        .with("url", urls)
         .with("their-cluster-id", cluster_id.to_string())
         .with("our-cluster-id", local.identity().cluster_id.to_string());
     local.server().conditions().report(condition.about(cluster_id), LIFETIME);

@@ -20,6 +20,9 @@ use crate::stream_kind::StreamKind;
 /// Source: etcd `server/etcdserver/api/rafthttp/pipeline.go`.
 const PIPELINE_QUEUE: usize = 64;
 
+/// The shortest time between two examinations of a remote, which calls about twenty times a second.
+const EXAMINATION_PAUSE: Duration = Duration::from_secs(1);
+
 /// Whether a peer is in this member's view of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
@@ -44,6 +47,9 @@ pub struct Peer {
     activity: Mutex<Activity>,
     /// Time of the last request from a remote. Used for eviction.
     last_seen: Mutex<Instant>,
+    last_examined: Mutex<Option<Instant>>,
+    /// Whether the peer answered the last request for a stream by saying that it does not know this member.
+    disowns_us: AtomicBool,
     has_readers: AtomicBool,
     is_stopped: AtomicBool,
     tasks: Mutex<JoinSet<()>>,
@@ -66,6 +72,8 @@ impl Peer {
             pipeline_inbox: Mutex::new(Some(inbox)),
             activity: Mutex::default(),
             last_seen: Mutex::new(Instant::now()),
+            last_examined: Mutex::new(None),
+            disowns_us: AtomicBool::new(false),
             has_readers: AtomicBool::new(false),
             is_stopped: AtomicBool::new(false),
             tasks: Mutex::default(),
@@ -113,6 +121,24 @@ impl Peer {
 
     pub fn last_seen(&self) -> Instant {
         *self.last_seen.lock()
+    }
+
+    /// Returns true at most once per [`EXAMINATION_PAUSE`].
+    pub fn claim_examination(&self) -> bool {
+        let mut last = self.last_examined.lock();
+        let is_due = last.is_none_or(|last| last.elapsed() >= EXAMINATION_PAUSE);
+        if is_due {
+            *last = Some(Instant::now());
+        }
+        is_due
+    }
+
+    pub fn disowns_us(&self) -> bool {
+        self.disowns_us.load(Ordering::Relaxed)
+    }
+
+    pub fn set_disowns_us(&self, disowns_us: bool) {
+        self.disowns_us.store(disowns_us, Ordering::Relaxed);
     }
 
     pub fn set_urls(&self, urls: &[String]) {

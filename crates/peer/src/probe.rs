@@ -31,6 +31,7 @@ pub async fn probe_loop(local: Arc<Local>, peer: Arc<Peer>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // `None` until the first probe has ended.
     let mut was_reachable = None;
+    let mut was_disowned = false;
     loop {
         ticks.tick().await;
         let Some(url) = peer.url() else { continue };
@@ -41,7 +42,12 @@ pub async fn probe_loop(local: Arc<Local>, peer: Arc<Peer>) {
         match answer.and_then(|answer| answer.map_err(|error| error.to_string())) {
             Ok(body) => {
                 was_reachable = Some(true);
-                local.server().conditions().end(ConditionKind::PeerUnreachable, peer.id);
+                // A peer that lags does not know a new member for a moment, so one probe proves nothing.
+                if std::mem::replace(&mut was_disowned, peer.disowns_us()) && was_disowned {
+                    conditions::report_disowned(&local, peer.id, &url);
+                } else if !was_disowned {
+                    local.server().conditions().end(ConditionKind::PeerUnreachable, peer.id);
+                }
                 round_trip.observe(took.as_secs_f64());
                 warn_if_unhealthy(&local, &peer, took, &body);
             }

@@ -155,6 +155,8 @@ async fn open(local: &Local, peer: &Peer, kind: StreamKind, url: &str) -> Result
         Ok(Err(DialError { loss, why, .. })) => return Err(Ended::Lost(loss, why)),
         Err(_) => return Err(Ended::Lost(ConnectionLoss::Silent, "no answer in time".to_owned())),
     };
+    // Compat: etcd answers an unknown sender with this status.
+    peer.set_disowns_us(opened.response.status() == StatusCode::NOT_FOUND);
     match opened.response.status() {
         StatusCode::OK => Ok(opened),
         StatusCode::GONE => Err(Ended::Removed),

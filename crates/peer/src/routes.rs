@@ -115,9 +115,22 @@ fn admit(local: &Arc<Local>, peers: &Peers, headers: &HeaderMap) -> Result<(), B
         let is_known = peers.known(from).is_some();
         if !is_known {
             peers.add_remote(from, peer_urls(headers));
+            examine_if_stranger(local, peers, from);
         }
     }
     Ok(())
+}
+
+/// Lets the server examine a remote in the background, if it is a stranger.
+fn examine_if_stranger(local: &Local, peers: &Peers, id: MemberId) {
+    let server = local.server().clone();
+    if server.is_stranger(id)
+        && let Some(remote) = peers.known_or_remote(id)
+        && remote.claim_examination()
+    {
+        let urls = remote.urls();
+        remote.spawn(local, async move { server.examine_stranger(id, &urls).await });
+    }
 }
 
 fn add_cluster_id(local: &Local, response: &mut Response<Body>) {

@@ -36,7 +36,7 @@ pub use requests::server::Server;
 pub use stages::low_priority;
 pub use state::answers::HashKvAnswer;
 pub use state::clock::Clock;
-pub use state::conditions::{Condition, ConditionKind, Conditions};
+pub use state::conditions::{Condition, ConditionKind, Conditions, FailuresExplained};
 pub use state::environment::Environment;
 pub use state::failure::{Failure, FailureKind};
 pub use state::image::{HashAnswer, SnapshotReader};

@@ -43,7 +43,7 @@ fn find(log: &str, parts: &[&str]) -> Vec<usize> {
 }
 
 /// Returns the advice in a log line.
-fn help_of(line: &str) -> Outcome<String> {
+pub fn help_of(line: &str) -> Outcome<String> {
     let line: Value = serde_json::from_str(line)?;
     Ok(line["help"].as_str().unwrap_or_default().to_owned())
 }

@@ -9,6 +9,7 @@ mod certificates;
 mod disks;
 mod evidence;
 mod http;
+mod lost_data;
 mod machines;
 mod member;
 mod peers;
@@ -28,6 +29,7 @@ type Scenario = (&'static str, fn(&Site) -> Outcome);
 const SCENARIOS: &[&[Scenario]] = &[
     certificates::SCENARIOS,
     disks::SCENARIOS,
+    lost_data::SCENARIOS,
     machines::SCENARIOS,
     peers::SCENARIOS,
     space::SCENARIOS,

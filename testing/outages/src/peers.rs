@@ -128,7 +128,13 @@ fn foreign_peer(site: &Site) -> Outcome {
     let [a, _, c] = &mut members;
     c.flag("--initial-cluster-token=other").start()?;
     let help = a.suffers(foreign, &["--initial-cluster-token", "etcdctl member remove", &c.peer_url])?;
-    c.wait_for_lines(1, &["foreign peers"])?;
+    c.wait_for_lines(
+        1,
+        &[r#""msg":"no leader""#, r#""caused-by":["foreign peers"]"#, "--initial-cluster-token"],
+    )?;
+    if c.log().contains("--force-new-cluster") {
+        return Err(c.process().failure("a member without data was advised to force a new cluster"));
+    }
     remedy::replace(&help, c, a)?;
     a.recovers(foreign)
 }

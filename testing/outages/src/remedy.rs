@@ -77,7 +77,7 @@ fn add(help: &str, member: &mut Member, healthy: &Member) -> Outcome {
 }
 
 /// Runs the command `add`, and returns the `--initial-cluster` that it prints.
-pub fn initial_cluster_after(add: &str, member: &Member, healthy: &Member) -> Outcome<String> {
+fn initial_cluster_after(add: &str, member: &Member, healthy: &Member) -> Outcome<String> {
     let printed = healthy.run(add)?.stdout;
     if printed.is_empty() {
         // The member was added, but the response was lost in an election.

@@ -63,7 +63,7 @@ fn quota_as_etcd(site: &Site) -> Outcome {
 /// Updates one key until the alarm is raised, and restarts the member. Returns the help.
 fn raise_alarm(member: &mut Member) -> Outcome<String> {
     fill(member, |_| "big".to_owned())?;
-    let facts = ["NOSPACE", r#""quota":"1.0 MB""#, r#""size":"#];
+    let facts = ["NOSPACE", r#""quota":"976.6 KiB""#, r#""size":"#];
     member.shows(READ_ONLY, &facts)?;
     member.start()?;
     member.suffers(READ_ONLY, &facts)

@@ -10,6 +10,7 @@ use crate::{Scenario, Site, remedy};
 
 pub const SCENARIOS: &[Scenario] = &[
     ("removed-member", removed_member),
+    ("lone-survivor", lone_survivor),
     ("lost-disk-new", |site| lost_disk(site, "new", "has already been bootstrapped")),
     ("lost-disk-existing", |site| lost_disk(site, "existing", "has lost data")),
     ("join-without-add", join_without_add),
@@ -29,10 +30,18 @@ fn removed_member(site: &Site) -> Outcome {
     remedy::join(&help, &mut c, &a)
 }
 
+/// The printed steps must leave the only voter its quorum.
+fn lone_survivor(site: &Site) -> Outcome {
+    let [a, mut b] = cluster(site, &[])?;
+    a.run(&format!("etcdctl member remove {}", a.id_of(&b)?))?;
+    let help = b.exits(&["was removed from its cluster"])?;
+    remedy::join(&help, &mut b, &a)
+}
+
 /// Only the leader that received the member's acknowledgements can notice that they are lost. After an election
 /// the member catches up instead, so the disk is then lost again.
 fn lost_disk(site: &Site, state: &str, cause: &str) -> Outcome {
-    let [mut a, _b, mut c] = cluster(site, &[])?;
+    let [mut a, mut b, mut c] = cluster(site, &[])?;
     let _clients = Clients::start(a.port);
     c.flag(format!("--initial-cluster-state={state}"));
     for _ in 0..10 {
@@ -42,7 +51,14 @@ fn lost_disk(site: &Site, state: &str, cause: &str) -> Outcome {
             break;
         }
     }
-    let help = c.exits(&[cause, "fatal"])?;
+    c.exits(&[cause, "fatal"])?;
+    // The member remembers the loss, even while no peer can tell it.
+    a.kill();
+    b.kill();
+    c.start()?;
+    let help = c.exits(&["this member has lost data", "an earlier start", "fatal"])?;
+    b.start()?;
+    a.serve()?;
     remedy::replace(&help, &mut c, &a)
 }
 

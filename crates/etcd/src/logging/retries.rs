@@ -23,7 +23,7 @@ const MESSAGES: [&str; 11] = [
     "request cluster ID mismatch",
     "failed to open a stream of a peer",
 ];
-/// These are thinned out in the same way, but only while one of [`CAUSES`] holds and explains them.
+/// These are thinned out in the same way, but only while a condition explains them.
 const SYMPTOMS: &[&str] = &[
     "/health error",
     "Health check error",
@@ -43,8 +43,6 @@ const SYMPTOMS: &[&str] = &[
     "timed out waiting for read index response (local node might have slow network)",
     "waiting for ReadIndex response took too long, retrying",
 ];
-/// The messages of the conditions under which requests fail or are slow.
-const CAUSES: [&str; 4] = ["certificate has expired", "no leader", "read-only", "slow disk"];
 const PAUSE: Duration = Duration::from_secs(30);
 
 /// Limit on the remembered warnings. Further ones are not thinned out here, only sampled.
@@ -54,15 +52,14 @@ const KEY_CHARS_MAX: usize = 512;
 #[derive(Default)]
 pub struct Retries {
     last_logged: Mutex<HashMap<String, Instant>>,
-    /// When each of [`CAUSES`] was last logged, unless it has been resolved since.
-    causes: Mutex<[Option<Instant>; CAUSES.len()]>,
 }
 
 impl Retries {
-    /// Returns whether to log the record.
-    pub fn admits(&self, record: &Record<'_>, now: Instant) -> bool {
-        self.track_cause(record.message, now);
-        if !MESSAGES.contains(&record.message) && !self.is_explained(record, now) {
+    /// Returns whether to log the record. `are_failures_explained` is whether a condition makes requests fail now.
+    pub fn admits(&self, record: &Record<'_>, are_failures_explained: bool, now: Instant) -> bool {
+        let is_explained =
+            are_failures_explained && record.level >= Level::Warn && SYMPTOMS.contains(&record.message);
+        if !is_explained && !MESSAGES.contains(&record.message) {
             return true;
         }
         let mut last_logged = self.last_logged.lock();
@@ -73,21 +70,6 @@ impl Retries {
             last_logged.insert(key, now);
         }
         is_new
-    }
-
-    fn track_cause(&self, message: &str, now: Instant) {
-        let resolved = message.strip_prefix("resolved: ");
-        if let Some(cause) = CAUSES.iter().position(|cause| *cause == resolved.unwrap_or(message)) {
-            self.causes.lock()[cause] = resolved.is_none().then_some(now);
-        }
-    }
-
-    /// Returns whether the record is a symptom of a condition. A cause expires unless it is repeated, because the log
-    /// level may hide its end.
-    fn is_explained(&self, record: &Record<'_>, now: Instant) -> bool {
-        record.level >= Level::Warn
-            && SYMPTOMS.contains(&record.message)
-            && self.causes.lock().iter().flatten().any(|logged| now < *logged + 2 * PAUSE)
     }
 }
 
@@ -115,22 +97,16 @@ mod tests {
     #[test]
     fn symptoms_are_thinned_out_only_while_their_cause_holds() {
         let (retries, start) = (Retries::default(), Instant::now());
-        let logged_of_three = |secs, message| {
+        let logged_of_three = |message, is_explained| {
             let caller = Caller { file: file!(), line: line!() };
             let record = Record { level: Level::Warn, logger: None, caller, message, fields: &[] };
-            (0..3).filter(|_| retries.admits(&record, start + Duration::from_secs(secs))).count()
+            (0..3).filter(|_| retries.admits(&record, is_explained, start)).count()
         };
-        for (secs, event, symptoms) in [
-            (0, "certificate expires soon", 3),
-            (1, "no leader", 1),
-            (2, "resolved: slow disk", 0),
-            (3, "resolved: no leader", 3),
-            (40, "read-only", 1),
-            (100, "another line", 3),
-        ] {
-            assert_eq!(logged_of_three(secs, event), 3);
-            assert_eq!(logged_of_three(secs, "request stats"), symptoms, "after {event}");
-        }
+        assert_eq!(
+            [false, true, true, false].map(|holds| logged_of_three("request stats", holds)),
+            [3, 1, 0, 3]
+        );
+        assert_eq!(logged_of_three("another line", true), 3);
     }
 
     #[test]
@@ -153,7 +129,7 @@ mod tests {
                 fields: &[("remote-addr".to_owned(), address.into()), ("error".to_owned(), error.into())],
             };
             assert_eq!(
-                retries.admits(&record, start + Duration::from_secs(secs)),
+                retries.admits(&record, false, start + Duration::from_secs(secs)),
                 is_logged,
                 "{address} {error}"
             );

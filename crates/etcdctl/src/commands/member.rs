@@ -102,9 +102,10 @@ async fn add(mut invocation: Invocation) -> Outcome {
     if !is_learner && voters == 2 && session.format.is_for_people() {
         hint::print(format!(
             "the cluster now needs 2 of 2 members, so writes stop until {name} has started at {}. If it cannot \
-             start there, restart the existing member once with --force-new-cluster. \"etcdctl member add \
-             --learner\" avoids this pause.",
-            urls.join(",")
+             start there, the existing member can continue alone: {}. \"etcdctl member add --learner\" avoids this \
+             pause.",
+            urls.join(","),
+            membership::Repair::ForceNewCluster
         ));
     }
     Ok(())

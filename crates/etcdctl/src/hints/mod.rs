@@ -5,6 +5,7 @@
 pub mod connections;
 
 use cobra::{Exit, hint};
+use membership::Repair;
 
 const SEE_STATUS: &str = "run \"etcdctl endpoint status\" on each member to see its leader and its problems";
 const SEE_IDS: &str = "use the ID from the first column of \"etcdctl member list\"";
@@ -26,17 +27,8 @@ const HINTS: &[(&str, &str)] = &[
         "the members' data differ: compare them with \"etcdctl endpoint hashkv --cluster\"",
     ),
     (
-        "etcdserver: unhealthy cluster",
-        "a member is down, or connected only seconds ago: find it with \"etcdctl endpoint health --cluster\". To \
-         replace a lost member, remove it before adding the new one",
-    ),
-    (
         "not enough started members",
         "the change would leave no quorum: start or remove the members that \"etcdctl member list\" shows as unstarted",
-    ),
-    (
-        "Peer URLs already exists",
-        "a member in \"etcdctl member list\" has this URL: to replace it, run \"etcdctl member remove ID\" first",
     ),
     (
         "etcdserver: invalid downgrade target version",
@@ -52,6 +44,16 @@ const HINTS: &[(&str, &str)] = &[
     ("etcdserver: member not found", SEE_IDS),
     ("etcdserver: no leader", SEE_STATUS),
     ("etcdserver: request timed out", SEE_STATUS),
+];
+
+/// Parts of error texts, each with the start of a hint that ends in the steps to replace a member.
+const BEFORE_REPLACEMENT: &[(&str, &str)] = &[
+    (
+        "etcdserver: unhealthy cluster",
+        "a member is down, or connected only seconds ago: find it with \"etcdctl endpoint health --cluster\". To \
+         replace a lost member",
+    ),
+    ("Peer URLs already exists", "a member has this URL. To replace that member"),
 ];
 
 /// Adds a hint to the error that ends a command.
@@ -75,6 +77,9 @@ pub fn for_error(message: &str, endpoint: Option<&str>) -> Option<String> {
     }
     if message.starts_with("Active Alarm(s)") {
         return Some(SEE_STATUS.to_owned());
+    }
+    if let Some(start) = lookup(BEFORE_REPLACEMENT, message) {
+        return Some(format!("{start}: {}", Repair::replace_unknown()));
     }
     lookup(HINTS, message).map(String::from)
 }

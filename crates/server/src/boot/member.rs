@@ -1,7 +1,7 @@
 //! Assembles a member, and starts and stops its threads.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Once};
 use std::thread::{self, JoinHandle};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -305,6 +305,8 @@ fn share(config: Config, environment: Environment, booted: &mut Booted, inlets: 
         metrics,
         member_id,
         cluster_id: booted.cluster_id,
+        origin: booted.origin,
+        loss_reported: Once::new(),
         clock,
         disk,
         network,

@@ -11,12 +11,15 @@
 //! | present | as new as the snapshot or newer | the log's entries are replayed ([`restart`]) |
 //! | present, too short | ahead of the WAL | treated as a snapshot if etcd wrote it last and others vote, or with `--force-new-cluster`; else refused ([`file_ahead`]) |
 //! | present | any, with `--force-new-cluster` | as above, then all other members are removed ([`restart`]) |
+//!
+//! A directory that is marked as having lost data is refused ([`lost_data`]).
 
 mod database;
 mod file_ahead;
 #[cfg(test)]
 mod follower_tests;
 mod join;
+mod lost_data;
 pub mod member;
 mod new_cluster;
 mod old_members;
@@ -48,6 +51,7 @@ use crate::stages::apply::Start;
 use crate::stages::backend::restore;
 use crate::state::environment::Environment;
 use crate::state::inputs::Restored;
+use crate::state::lost_data::Origin;
 
 /// Limit on the bytes of uncommitted proposals, so that a stalled disk cannot fill the memory. Further
 /// proposals get "too many requests".
@@ -62,6 +66,7 @@ const INFLIGHT_BYTES_MAX: u64 = 2 << 20;
 pub struct Booted {
     pub member_id: MemberId,
     pub cluster_id: ClusterId,
+    pub origin: Origin,
     pub db: Db,
     pub db_path: PathBuf,
     pub wal: Wal,
@@ -91,6 +96,11 @@ pub enum BootError {
     Config(String),
     /// The data directory is empty, but the cluster has seen this member run before.
     AlreadyBootstrapped(MemberId),
+    /// An earlier start has marked the data directory. The cluster lists the member as `listed_as`.
+    LostData {
+        listed_as: Option<MemberId>,
+        evidence: String,
+    },
     /// The data directory is damaged, or incompatible with this release.
     Data(String),
     /// The keys are unreadable, or differ from those of the other members.
@@ -102,6 +112,9 @@ impl fmt::Display for BootError {
         match self {
             BootError::Io { action, error } => write!(f, "{action}: {error}"),
             BootError::AlreadyBootstrapped(id) => write!(f, "member {id} has already been bootstrapped"),
+            BootError::LostData { evidence, .. } => {
+                write!(f, "an earlier start found that data is lost: {evidence}")
+            }
             BootError::Wal(error) => write!(f, "write-ahead log: {error}"),
             BootError::File { path, error } => write!(f, "database file {}: {error}", path.display()),
             BootError::Config(text) | BootError::Data(text) | BootError::Corrupt(text) => f.write_str(text),
@@ -194,6 +207,7 @@ impl Dir<'_> {
 
     /// Creates an empty WAL for this member and cluster.
     fn create_log(&self, member_id: MemberId, cluster_id: ClusterId) -> Result<Wal> {
+        self.admit_new_log(member_id)?;
         let metadata = walpb::Metadata { node_id: member_id.0, cluster_id: cluster_id.0 };
         let metadata = Bytes::from(metadata.encode_to_vec());
         Ok(Wal::create(self.disk.clone(), &self.wal_dir, metadata, self.log)?)
@@ -274,6 +288,7 @@ impl Dir<'_> {
         Ok(Booted {
             member_id,
             cluster_id,
+            origin: Origin::EmptyDirectory,
             db,
             db_path: self.db_path.clone(),
             wal,

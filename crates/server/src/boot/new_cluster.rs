@@ -21,7 +21,7 @@ impl Dir<'_> {
         let cluster_id = ClusterId::of(members.iter().map(|member| member.id));
         let me = self.own_member(&members)?;
         if self.is_bootstrapped(me, &members) {
-            return Err(BootError::AlreadyBootstrapped(me));
+            return Err(self.already_bootstrapped(me));
         }
         self.refuse_file_without_log()?;
         tracing::info!(local_member_id = %me, cluster_id = %cluster_id, "starting local member");

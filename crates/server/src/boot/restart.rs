@@ -15,11 +15,13 @@ use crate::stages::backend::restore;
 
 /// The term of a snapshot written by `etcdutl snapshot restore`. In other logs this term only adds the first
 /// members.
-const RESTORED: Term = Term(1);
+pub(super) const RESTORED: Term = Term(1);
 
 impl Dir<'_> {
     pub(super) fn restart(&self) -> Result<Booted> {
-        let snapshot = self.newest_usable_snapshot()?;
+        let snapshots = wal::valid_snapshots(self.disk.as_ref(), &self.wal_dir)?;
+        let origin = self.admit_log(&snapshots)?;
+        let snapshot = self.newest_usable_snapshot(snapshots)?;
         let from =
             snapshot.as_ref().map_or(EntryId::default(), |record| EntryId::new(record.term, record.index));
         let (mut wal, recovered) = Wal::open(self.disk.clone(), &self.wal_dir, from, self.log)?;
@@ -58,15 +60,14 @@ impl Dir<'_> {
                 "--force-new-cluster removes all other members at every start"
             );
         }
-        self.assemble(wal, db, me, ClusterId(metadata.cluster_id), log)
+        Ok(Booted { origin, ..self.assemble(wal, db, me, ClusterId(metadata.cluster_id), log)? })
     }
 
     /// Returns the newest snapshot record that the database file or a received file covers.
     ///
     /// After an interrupted run the newest record may have no file. An earlier one is used then, which works
     /// if the WAL still has the entries after it.
-    fn newest_usable_snapshot(&self) -> Result<Option<SnapshotRecord>> {
-        let mut snapshots = wal::valid_snapshots(self.disk.as_ref(), &self.wal_dir)?;
+    fn newest_usable_snapshot(&self, mut snapshots: Vec<SnapshotRecord>) -> Result<Option<SnapshotRecord>> {
         snapshots.sort_by_key(|record| record.index);
         let Some(newest) = snapshots.last().map(|record| record.index) else { return Ok(None) };
         let held = self.index_held()?;

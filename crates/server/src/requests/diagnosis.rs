@@ -19,6 +19,13 @@ use crate::state::slow_syncs::SlowSyncs;
 /// Election timeouts to wait for the first leader after a start. A healthy first election can take two.
 const FIRST_ELECTION_TIMEOUTS: u32 = 3;
 
+/// Whether a key was ever written to this member's store.
+#[derive(Clone, Copy)]
+enum Data {
+    Present,
+    Absent,
+}
+
 impl Server {
     /// Returns the list to which other crates report their conditions.
     pub fn conditions(&self) -> &Conditions {
@@ -81,17 +88,27 @@ impl Server {
             voters.partition(|member| self.is_reachable(member.id));
         missing.sort_by_key(|member| &member.attributes.name);
         let names: Vec<String> = missing.iter().map(|member| self.member_name(member.id)).collect();
-        let help = match cluster.member(self.member_id()) {
-            Some(_) => quorum_help(reachable.len(), &missing, &names),
-            None => format!(
+        let others = reachable.iter().chain(&missing).filter(|member| member.id != self.member_id());
+        let urls: Vec<&String> = others.flat_map(|member| &member.peer_urls).collect();
+        let cause = self.shared.conditions.cutting_off(&urls);
+        // A store starts at revision 1.
+        let data = if self.view().revision().get() > 1 { Data::Present } else { Data::Absent };
+        let help = match (&cause, cluster.member(self.member_id())) {
+            (Some(cause), _) => format!("{}: {}", cause.message(), cause.help()),
+            (None, Some(_)) => quorum_help(reachable.len(), &missing, &names, data),
+            (None, None) => format!(
                 "this member is joining, and no leader has contacted it yet: check that the other members run and \
                  can reach {}, and that etcdctl member list shows that URL",
                 self.config().initial_advertise_peer_urls.join(",")
             ),
         };
-        let condition = Condition::new(ConditionKind::NoLeader, "no leader", help)
+        let mut condition = Condition::new(ConditionKind::NoLeader, "no leader", help)
             .with("reachable", format!("{} of {} voters", reachable.len(), reachable.len() + missing.len()))
             .with("missing", names);
+        if let Some(cause) = cause {
+            // As a list, a new cause is logged without waiting for the next repetition.
+            condition = condition.with("caused-by", vec![cause.message()]);
+        }
         Some(condition.aged(age))
     }
 
@@ -109,11 +126,12 @@ impl Server {
         }
         // A restore without flags records the default peer URL, at which no added member could reach this one.
         let help = format!(
-            "the members of --initial-cluster do not share this data. To return to a snapshot: stop them all, move \
-             their data directories away, and run etcdutl snapshot restore on each with its --data-dir, --name, \
-             --initial-advertise-peer-urls and the full --initial-cluster. To keep only this member's data: \
+            "the members of --initial-cluster do not share this data. To return to a snapshot: {}. Give each \
+             restore a new --data-dir, its member's --name and --initial-advertise-peer-urls, and the full \
+             --initial-cluster. To keep only this member's data: \
              run etcdctl member update {} --peer-urls={}, then for one other member at a time: {}. If one member is \
              intended, name only it in --initial-cluster",
+            Repair::Restore,
             self.member_id(),
             self.config().initial_advertise_peer_urls.join(","),
             Repair::Join(Machine::unknown())
@@ -166,7 +184,7 @@ impl Server {
 }
 
 /// Returns the way back to a quorum. `names` has one entry for each of the `missing` voters.
-fn quorum_help(reachable: usize, missing: &[&Member], names: &[String]) -> String {
+fn quorum_help(reachable: usize, missing: &[&Member], names: &[String], data: Data) -> String {
     let quorum = (reachable + missing.len()) / 2 + 1;
     let to_start = match (quorum.saturating_sub(reachable), missing) {
         (0, _) => {
@@ -175,10 +193,15 @@ fn quorum_help(reachable: usize, missing: &[&Member], names: &[String]) -> Strin
                 .to_owned();
         }
         (_, [added]) if added.attributes.name.is_empty() => {
+            let undo = match data {
+                Data::Present => format!("this member can continue alone: {}", Repair::ForceNewCluster),
+                Data::Absent => {
+                    "begin again with an empty data directory, since this member holds no keys".to_owned()
+                }
+            };
             return format!(
                 "member {} was added but has never started: start it at {} with --initial-cluster-state existing; \
-                 if that URL is wrong, restart this member once with --force-new-cluster, which removes \
-                 all other members",
+                 if that URL is wrong, {undo}",
                 added.id,
                 added.peer_urls.join(",")
             );
@@ -191,10 +214,17 @@ fn quorum_help(reachable: usize, missing: &[&Member], names: &[String]) -> Strin
         2 => "both are",
         _ => "they are",
     };
+    let rebuild = match data {
+        Data::Present => format!(
+            "Or take the one survivor with the highest raft index, and {}. Either can lose writes, and splits the \
+             cluster unless all other members are stopped",
+            Repair::ForceNewCluster
+        ),
+        Data::Absent => "This member holds no keys, so do not rebuild the cluster from it".to_owned(),
+    };
     format!(
-        "start {to_start}, or repair the connection; if {lost} lost for good: etcdutl snapshot restore, or \
-         --force-new-cluster on the one survivor with the highest raft index. Either can lose writes, and splits \
-         the cluster unless all other members are stopped"
+        "start {to_start}, or repair the connection; if {lost} lost for good: {}. {rebuild}",
+        Repair::Restore
     )
 }
 
@@ -222,8 +252,11 @@ mod tests {
                 attributes: Attributes { name: name.clone(), client_urls: Vec::new() },
             };
             let members: Vec<Member> = names.iter().map(member).collect();
-            let help = quorum_help(reachable, &members.iter().collect::<Vec<_>>(), &names);
-            assert!(help.starts_with(expected), "{help}");
+            let help = |data| quorum_help(reachable, &members.iter().collect::<Vec<_>>(), &names, data);
+            assert!(help(Data::Present).starts_with(expected), "{}", help(Data::Present));
+            assert!(help(Data::Absent).starts_with(expected), "{}", help(Data::Absent));
+            assert_eq!(help(Data::Present).contains("--force-new-cluster"), !expected.starts_with("enough"));
+            assert!(!help(Data::Absent).contains("--force-new-cluster"), "{}", help(Data::Absent));
         }
     }
 }

@@ -15,5 +15,6 @@ pub mod reads;
 pub mod server;
 mod space;
 mod space_conditions;
+mod strangers;
 mod users;
 mod writes;

@@ -12,6 +12,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::config::Config;
 use crate::error::Error;
+use crate::state::failure::FailureKind;
 use crate::state::inputs::RaftInput;
 use crate::state::metrics::Metrics;
 use crate::state::progress::{FileProgress, RaftProgress};
@@ -36,6 +37,7 @@ use crate::state::shared::{Shared, StopReason};
 /// | `diagnosis.rs`, `space_conditions.rs` | conditions: the troubles that the member has now |
 /// | `downgrade.rs` | downgrades |
 /// | `from_peers.rs` | raft messages and snapshots from other members |
+/// | `strangers.rs` | callers that have this cluster's id, but are no members |
 /// | `propose.rs` | the way into the log that all writes share (internal) |
 /// | `tasks/mod.rs` | starting the tasks, waiting for readiness |
 /// | `tasks/corruption.rs` | corruption checks (internal) |
@@ -125,6 +127,11 @@ impl Server {
     /// Subscribes to the current leader, as known to this member.
     pub fn leader(&self) -> watch::Receiver<Option<MemberId>> {
         self.shared.leader.subscribe()
+    }
+
+    /// Stops the member because of an error that was noticed outside this crate.
+    pub fn fail(&self, kind: FailureKind, error: String) {
+        self.shared.fail(kind, error);
     }
 
     /// Subscribes to the stop reason, which is `None` until the member begins to stop.

@@ -4,6 +4,8 @@
 //! and its end, and sets the metric. `/readyz?verbose` and `etcdctl endpoint status` print the list.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -65,6 +67,9 @@ pub struct Condition {
     details: Vec<(&'static str, Value)>,
     help: String,
     age: Duration,
+    fails_requests: bool,
+    /// The peer URLs that this trouble makes unusable.
+    cuts_off: Vec<String>,
 }
 
 impl Condition {
@@ -79,6 +84,11 @@ impl Condition {
             details: Vec::new(),
             help,
             age: Duration::ZERO,
+            fails_requests: matches!(
+                kind,
+                ConditionKind::NoLeader | ConditionKind::ReadOnly | ConditionKind::SlowDisk
+            ),
+            cuts_off: Vec::new(),
         }
     }
 
@@ -110,6 +120,24 @@ impl Condition {
         Condition { age, ..self }
     }
 
+    /// States that this trouble makes requests fail or slow. `NoLeader`, `ReadOnly` and `SlowDisk` always do.
+    pub fn failing_requests(self) -> Condition {
+        Condition { fails_requests: true, ..self }
+    }
+
+    /// States that this trouble keeps a running peer at these URLs, separated by commas, out of the quorum.
+    pub fn cutting_off(self, urls: &str) -> Condition {
+        Condition { cuts_off: urls.split(',').map(str::to_owned).collect(), ..self }
+    }
+
+    pub(crate) fn message(&self) -> &'static str {
+        self.message
+    }
+
+    pub(crate) fn help(&self) -> &str {
+        &self.help
+    }
+
     /// Compares the message and the lists of names. Other details are measurements, which change all the time.
     fn differs_from(&self, other: &Condition) -> bool {
         let is_list = |detail: &&(&str, Value)| detail.1.is_array();
@@ -123,6 +151,22 @@ pub struct Conditions {
     clock: Clock,
     metric: IntGaugeVec,
     active: Mutex<ActiveByKey>,
+    failures: FailuresExplained,
+}
+
+/// Tells whether a condition explains failed and slow requests. It takes no lock, so the logger may ask it while a
+/// condition is being logged.
+#[derive(Clone, Debug, Default)]
+pub struct FailuresExplained(Arc<AtomicBool>);
+
+impl FailuresExplained {
+    pub fn get(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn update(&self, active: &ActiveByKey) {
+        self.0.store(active.values().any(|entry| entry.condition.fails_requests), Ordering::Relaxed);
+    }
 }
 
 type ActiveByKey = BTreeMap<(ConditionKind, String), Active>;
@@ -141,7 +185,18 @@ impl Conditions {
         for kind in ConditionKind::ALL {
             metric.with_label_values(&[kind.name()]).set(0);
         }
-        Conditions { clock, metric, active: Mutex::default() }
+        Conditions { clock, metric, active: Mutex::default(), failures: FailuresExplained::default() }
+    }
+
+    pub fn failures_explained(&self) -> FailuresExplained {
+        self.failures.clone()
+    }
+
+    /// Returns the most urgent condition that cuts this member off from one of the peer `urls`.
+    pub(crate) fn cutting_off(&self, urls: &[&String]) -> Option<Condition> {
+        let active = self.active.lock();
+        let mut conditions = active.values().map(|entry| &entry.condition);
+        conditions.find(|condition| condition.cuts_off.iter().any(|url| urls.contains(&url))).cloned()
     }
 
     /// Replaces all conditions of `kind` with `current`. For troubles that are found by a periodic check.
@@ -201,10 +256,12 @@ impl Conditions {
             let entry = Active { condition, began, logged: now, changed_since_logged: false, expires };
             active.entry(key).or_insert(entry).log(now);
         }
+        self.failures.update(active);
     }
 
     fn end_where(&self, active: &mut ActiveByKey, has_ended: impl Fn(&Active) -> bool) {
         let ended: Vec<_> = active.extract_if(.., |_, entry| has_ended(entry)).collect();
+        self.failures.update(active);
         for ((kind, subject), entry) in ended {
             self.metric.with_label_values(&[kind.name()]).set(i64::from(count(active, kind) > 0));
             tracing::info!(
@@ -307,6 +364,31 @@ mod tests {
         assert_eq!(metric(&conditions, "NoLeader"), 1);
         conditions.replace(NoLeader, None);
         assert_eq!((conditions.list().len(), metric(&conditions, "NoLeader")), (0, 0));
+    }
+
+    #[test]
+    fn failures_are_explained_only_while_a_condition_causes_them() {
+        let conditions = conditions();
+        let explained = conditions.failures_explained();
+        let certificate = || Condition::new(ConditionKind::Certificate, "", "");
+        conditions.replace(ConditionKind::Certificate, [certificate()]);
+        assert!(!explained.get());
+        conditions.replace(ConditionKind::Certificate, [certificate().failing_requests()]);
+        assert!(explained.get());
+        conditions.report(Condition::new(NoLeader, "", ""), Duration::from_secs(10));
+        conditions.replace(ConditionKind::Certificate, None);
+        assert!(explained.get());
+        wait(&conditions, 10);
+        assert!(!explained.get());
+    }
+
+    #[test]
+    fn only_a_condition_about_a_missing_peer_is_its_cause() {
+        let conditions = conditions();
+        let foreign = Condition::new(ForeignPeers, "foreign", "").cutting_off("http://x:1,http://b:1");
+        conditions.report(foreign, Duration::from_secs(10));
+        let cause = |url: &str| conditions.cutting_off(&[&url.to_owned()]).map(|cause| cause.message());
+        assert_eq!((cause("http://b:1"), cause("http://c:1")), (Some("foreign"), None));
     }
 
     #[test]

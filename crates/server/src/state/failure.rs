@@ -25,6 +25,10 @@ pub enum FailureKind {
     ClusterTooNew,
     /// The cluster, which lists this member as `listed_as`, relies on data that the member no longer has.
     LostData { listed_as: MemberId },
+    /// A leader relies on entries that this restored or forced member lacks. It may lead the earlier cluster.
+    BehindAfterReset,
+    /// The data directory or the log's directory was removed, moved or replaced.
+    DirectoryGone,
 }
 
 impl fmt::Display for Failure {

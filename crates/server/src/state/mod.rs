@@ -10,6 +10,7 @@ pub mod image;
 pub mod inlet;
 pub mod inputs;
 pub mod lessor;
+pub mod lost_data;
 pub mod metrics;
 pub mod passwords;
 pub mod process_metrics;

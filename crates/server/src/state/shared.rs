@@ -1,7 +1,7 @@
 //! The state shared by a member's stages, requests and tasks.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use apply::{Alarms, Outcome};
@@ -23,6 +23,7 @@ use crate::state::failure::{Failure, FailureKind};
 use crate::state::inlet::Inlet;
 use crate::state::inputs::{BackendInput, Batch, RaftInput};
 use crate::state::lessor::SharedLessor;
+use crate::state::lost_data::Origin;
 use crate::state::metrics::Metrics;
 use crate::state::passwords::Passwords;
 use crate::state::progress::{FileProgress, RaftProgress};
@@ -41,6 +42,9 @@ pub struct Shared {
     pub metrics: Metrics,
     pub member_id: MemberId,
     pub cluster_id: ClusterId,
+    pub origin: Origin,
+    /// Completes when the member has stopped for lost data.
+    pub loss_reported: Once,
     pub clock: Clock,
     pub disk: Arc<dyn Disk>,
     pub network: Arc<dyn Network>,

@@ -38,13 +38,43 @@ pub fn rolling_changes(cluster: &Cluster, guide: &Guide) -> Result<(), String> {
 pub fn lost_member(cluster: &Cluster, guide: &Guide) -> Result<(), String> {
     let [remove] = guide.steps("Replace a member")?;
     let [healthy, _, damaged] = &cluster.masters;
-    damaged.run(&format!("{CRASH}; shred -n 1 -s 64K /var/lib/etcd/member/{{snap/db,wal/*.wal}}"))?;
-    damaged.fails("systemctl start etcd", "failed")?;
+    damage(damaged)?;
     healthy.wait_for("etcdctl put greeting two-left")?;
     healthy.retry_on(&remove, TOO_EARLY)?;
     add_member(damaged, guide)?;
     damaged.run("test -d /var/lib/etcd/member.old/wal")?;
+    cluster.check_whole("two-left")?;
+
+    damage(damaged)?;
+    replace_as_printed(damaged, healthy)?;
     cluster.check_whole("two-left")
+}
+
+fn damage(master: &Host) -> Result<(), String> {
+    master.run(&format!("{CRASH}; shred -n 1 -s 64K /var/lib/etcd/member/{{snap/db,wal/*.wal}}"))?;
+    master.fails("systemctl start etcd", "failed")
+}
+
+/// Runs the commands in the damaged member's last fatal line, which must do what the guide's commands do.
+fn replace_as_printed(damaged: &Host, healthy: &Host) -> Result<(), String> {
+    let read_help = r#"journalctl -o cat -u etcd | grep '"level":"fatal"' | tail -n 1 | jq -r .help"#;
+    damaged.wait_for(read_help)?;
+    let help = damaged.output(read_help)?;
+    let clause = |start: &str| {
+        let rest = help.find(start).map(|at| &help[at..]).ok_or(format!("no {start:?} in: {help}"))?;
+        Ok::<_, String>([", ", ". "].iter().fold(rest, |text, mark| text.split(mark).next().unwrap_or(text)))
+    };
+    let id = r#""$(etcdctl member list | grep -F //10.0.0.13:2380 | cut -d, -f1)""#;
+    healthy.retry_on(&clause("etcdctl member remove")?.replace("ID", id), TOO_EARLY)?;
+    let files = clause("move /")?.trim_start_matches("move ").trim_end_matches(" away");
+    damaged.run(&format!("systemctl stop etcd; mv --backup=numbered -T {files} {files}.old"))?;
+    let add = clause("etcdctl member add")?;
+    damaged.retry_on(
+        &format!("ETCDCTL_ENDPOINTS=$HEALTHY {add} | grep ^ETCD_ >> /etc/etcd/etcd.env"),
+        TOO_EARLY,
+    )?;
+    damaged.wait_for("systemctl start etcd")?;
+    healthy.retry_on(&clause("etcdctl member promote")?.replace("ID", id), TOO_EARLY)
 }
 
 pub fn lost_majority(cluster: &Cluster, guide: &Guide) -> Result<(), String> {

@@ -151,9 +151,7 @@ impl RaftStage {
 
     /// Starts an election if this member is the only voter, so that a restart waits for no election timeout.
     fn campaign_when_alone(&mut self) {
-        let voters = &self.node.configuration().voters;
-        let alone = !voters.is_joint() && voters.incoming.0.iter().eq([&self.shared.member_id.0]);
-        if !alone {
+        if !self.is_sole_voter() {
             return;
         }
         tracing::info!(
@@ -161,6 +159,26 @@ impl RaftStage {
             "started as single-node; fast-forwarding election ticks"
         );
         self.node.campaign();
+    }
+
+    fn is_sole_voter(&self) -> bool {
+        let voters = &self.node.configuration().voters;
+        !voters.is_joint() && voters.incoming.0.iter().eq([&self.shared.member_id.0])
+    }
+
+    /// Returns whether `message` comes from an earlier cluster with the same id, and must not depose this member
+    /// or overwrite its log. No leader can be elected without a sole voter, so it needs no message of an unknown sender.
+    fn is_from_earlier_cluster(&self, message: &Message) -> bool {
+        if !self.is_sole_voter() || self.node.configuration().learners.contains(&message.from) {
+            return false;
+        }
+        let status = self.node.basic_status();
+        // A follower is the sole voter for a moment while it receives the log of a cluster that it once founded.
+        let follows = status.soft_state.leader.is_some_and(|leader| leader != self.node.id());
+        let proves_loss = message.kind == MessageType::Heartbeat
+            && message.commit > self.node.last_index()
+            && self.shared.may_be_alone_by_mistake();
+        message.term >= status.hard_state.term && !follows && !proves_loss
     }
 
     fn handle(&mut self, input: RaftInput) {
@@ -198,6 +216,9 @@ impl RaftStage {
     }
 
     fn step(&mut self, message: Message) {
+        if self.is_from_earlier_cluster(&message) {
+            return tracing::debug!(from = %MemberId(message.from), "ignored a raft message of an unknown member");
+        }
         if self.must_hold(&message) {
             return self.hold(HeldChange::Forwarded(Box::new(message)));
         }
@@ -205,8 +226,8 @@ impl RaftStage {
         match self.node.step(message) {
             Ok(()) => {}
             Err(error) if error.is_fatal() => {
-                let lost = FailureKind::LostData { listed_as: self.shared.member_id };
-                self.shared.fail(lost, format!("raft message {kind:?} of member {from}: {error}"));
+                let evidence = format!("raft message {kind:?} of member {from}: {error}");
+                self.shared.stop_for_lost_data(self.shared.member_id, evidence);
             }
             Err(error) => tracing::debug!(%error, ?kind, %from, "ignored a raft message"),
         }

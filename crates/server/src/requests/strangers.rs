@@ -1,0 +1,75 @@
+//! Examines strangers: callers that have this member's cluster id, but are not in its member list.
+//!
+//! Ids derive from the flags. So a member whose flags list only itself founds a cluster with the old id after it loses
+//! its directory, and a restore with those flags does the same. In both cases the old peers keep calling.
+
+use std::time::Duration;
+
+use membership::{ClusterId, Member, MemberId, Repair};
+
+use crate::requests::server::Server;
+use crate::state::conditions::{Condition, ConditionKind};
+use crate::state::lost_data::Origin;
+
+const ASK_LIMIT: Duration = Duration::from_secs(5);
+/// The condition ends if no stranger has confirmed it for this long.
+const LIFETIME: Duration = Duration::from_secs(10);
+/// A stranger is not authenticated, so only this many of its URLs are tried, and each is cut to this length in messages.
+const URLS_MAX: usize = 4;
+const URL_CHARS_MAX: usize = 200;
+
+impl Server {
+    /// Returns whether this member is the only voter, and certain that `id` has never been in its cluster. Any other
+    /// member may simply not have learnt of a new one yet.
+    pub fn is_stranger(&self, id: MemberId) -> bool {
+        // The member list is current only once an entry of the present term has been applied.
+        if !self.is_leader() || self.raft().applied_term() != self.raft().term() {
+            return false;
+        }
+        let cluster = self.cluster();
+        let is_sole_voter =
+            cluster.members().all(|member| member.is_learner || member.id == self.member_id());
+        is_sole_voter && cluster.member(id).is_none() && !cluster.is_removed(id)
+    }
+
+    /// Asks a stranger at its `urls` whether it lists this member. If so, stops the member if that proves lost data,
+    /// and otherwise reports a condition.
+    pub async fn examine_stranger(&self, id: MemberId, urls: &[String]) {
+        for url in urls.iter().take(URLS_MAX) {
+            let Ok(remote) = self.shared.network.ask_members(url, ASK_LIMIT).await else { continue };
+            let own_urls = &self.config().initial_advertise_peer_urls;
+            let has_own_url = |member: &&Member| member.peer_urls.iter().any(|url| own_urls.contains(url));
+            if remote.cluster_id == self.cluster_id()
+                && self.is_stranger(id)
+                && let Some(listed) = remote.members.iter().find(has_own_url)
+            {
+                self.note_listed_by(&url.chars().take(URL_CHARS_MAX).collect::<String>(), listed);
+            }
+            return;
+        }
+    }
+
+    fn note_listed_by(&self, url: &str, listed: &Member) {
+        let shared = &self.shared;
+        let was_founded_alone =
+            shared.origin == Origin::EmptyDirectory && shared.cluster_id == ClusterId::of([shared.member_id]);
+        let has_started = !listed.attributes.client_urls.is_empty();
+        if was_founded_alone && shared.may_be_alone_by_mistake() && has_started {
+            let evidence = format!(
+                "this member founded cluster {} alone in an empty directory, but the member at {url} has that cluster \
+                 id, and lists this one as started",
+                shared.cluster_id
+            );
+            return shared.stop_for_lost_data(listed.id, evidence);
+        }
+        let help = format!(
+            "members of another cluster with this id still run, and list this member's URL. If this member holds the \
+             right data, as after a restore: stop them, and let each join this cluster as a new member. If they hold \
+             it, save a snapshot of this member, then {}",
+            Repair::Replace { id: Some(listed.id), machine: self.config().machine() }
+        );
+        let condition =
+            Condition::new(ConditionKind::ForeignPeers, "peers of an earlier cluster", help).with("url", url);
+        shared.conditions.report(condition.about(shared.cluster_id), LIFETIME);
+    }
+}

@@ -1,0 +1,115 @@
+//! The mark that keeps a member from starting once it has learnt that it lost data.
+//!
+//! Without the mark, the next start might not meet the evidence again. The member would then vote with an empty log,
+//! or lead an empty store under its old cluster's id.
+
+use std::io;
+use std::path::PathBuf;
+
+use disk::{Disk, OpenMode};
+use membership::MemberId;
+use serde_json::{Value, json};
+
+use crate::config::Config;
+use crate::state::failure::FailureKind;
+use crate::state::shared::Shared;
+
+/// A longer mark is not read to its end.
+const MARK_BYTES_MAX: usize = 4096;
+
+/// How the member's log began.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// The log is complete since a start with an empty directory.
+    EmptyDirectory,
+    /// An operator chose this data, with a restore or with `--force-new-cluster`. Members of the earlier cluster may
+    /// still run under the same ids, so their longer logs prove no loss.
+    Reset,
+    /// The first segments have been purged.
+    Unknown,
+}
+
+/// The content of the file [`Config::lost_data_mark`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mark {
+    /// The id with which the member ran, or tried to start.
+    pub member: MemberId,
+    /// The id under which its cluster lists it.
+    pub listed_as: MemberId,
+    pub evidence: String,
+    /// Whether the member had a log. If not, a log that appears later is the missing one.
+    pub had_log: bool,
+    /// Whether `--force-new-cluster` was set already, so that the flag is no decision about the loss.
+    pub was_forced: bool,
+}
+
+impl Config {
+    /// Returns the path of the mark. It lies beside `snap` and `wal`, where etcd ignores it.
+    pub fn lost_data_mark(&self) -> PathBuf {
+        self.member_dir().join("lost-data")
+    }
+}
+
+impl Mark {
+    /// Writes and syncs the mark. Only logs a failure, because the member stops in any case.
+    pub fn save(&self, disk: &dyn Disk, config: &Config) {
+        let text = json!({
+            "member": self.member.to_string(),
+            "listed-as": self.listed_as.to_string(),
+            "evidence": self.evidence,
+            "had-log": self.had_log,
+            "was-forced": self.was_forced,
+        });
+        let (path, text) = (config.lost_data_mark(), format!("{text}\n"));
+        let saved = disk.open(&path, OpenMode::Create).and_then(|file| {
+            file.write_at(text.as_bytes(), 0)?;
+            file.set_len(text.len() as u64)?;
+            file.sync_data()?;
+            disk.sync_dir(&config.member_dir())
+        });
+        if let Err(error) = saved {
+            tracing::error!(path = %path.display(), %error, "failed to mark the data directory as having lost data");
+        }
+    }
+
+    /// Reads the mark, which must exist. Returns `None` if a crash or a full disk has left it incomplete.
+    pub fn read(disk: &dyn Disk, config: &Config) -> io::Result<Option<Mark>> {
+        let mut bytes = vec![0; MARK_BYTES_MAX];
+        let len = disk.open(&config.lost_data_mark(), OpenMode::ReadOnly)?.read_at(&mut bytes, 0)?;
+        Ok(Mark::parse(&bytes[..len]))
+    }
+
+    fn parse(bytes: &[u8]) -> Option<Mark> {
+        let fields: Value = serde_json::from_slice(bytes).ok()?;
+        let id = |name: &str| u64::from_str_radix(fields[name].as_str()?, 16).ok().map(MemberId);
+        Some(Mark {
+            member: id("member")?,
+            listed_as: id("listed-as")?,
+            evidence: fields["evidence"].as_str()?.to_owned(),
+            had_log: fields["had-log"].as_bool()?,
+            was_forced: fields["was-forced"].as_bool()?,
+        })
+    }
+}
+
+impl Shared {
+    /// Stops the member because the cluster relies on data that it lacks, and marks its directory. Blocks on the disk.
+    pub fn stop_for_lost_data(&self, listed_as: MemberId, evidence: String) {
+        // A second caller waits here. Its signal would otherwise end the process before the mark is durable.
+        self.loss_reported.call_once(|| {
+            if self.origin == Origin::Reset {
+                return self.fail(FailureKind::BehindAfterReset, evidence);
+            }
+            let was_forced = self.config.force_new_cluster;
+            let mark = Mark { member: self.member_id, listed_as, evidence, had_log: true, was_forced };
+            mark.save(self.disk.as_ref(), &self.config);
+            self.fail(FailureKind::LostData { listed_as }, mark.evidence);
+        });
+    }
+
+    /// Returns whether a sole voter may be a member that lost its directory and founded its cluster again.
+    /// A restore, a forced start or a removed member shows that it is alone on purpose.
+    pub fn may_be_alone_by_mistake(&self) -> bool {
+        self.origin != Origin::Reset && self.cluster.load().removed().next().is_none()
+    }
+}
