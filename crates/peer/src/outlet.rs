@@ -490,6 +490,20 @@ mod tests {
         });
     }
 
+    /// Compat: since 3.7.5, etcd closes a stream that is silent for its read timeout.
+    #[test]
+    fn an_idle_stream_keeps_sending_heartbeats() {
+        runtime().block_on(async {
+            let (outlet, mut far_end) = outlet(Framing::Plain, 1024);
+            let mut expected = BytesMut::from("head");
+            (0..3).for_each(|_| MessageEncoder.heartbeat(&mut expected));
+            tokio::select! {
+                () = outlet.serve(Timers { heartbeat_interval: Duration::from_millis(1), ..TIMERS }) => panic!("ended"),
+                bytes = far_end.read(expected.len()) => assert_eq!(bytes, expected),
+            }
+        });
+    }
+
     #[test]
     fn the_last_chunk_follows_all_queued_messages() {
         let chunk = |encode: &dyn Fn(&mut BytesMut)| {

@@ -6,6 +6,7 @@ mod concurrent;
 mod copies;
 mod crash;
 mod faults;
+mod fixed_in_bbolt;
 mod hostile;
 mod model;
 mod random;

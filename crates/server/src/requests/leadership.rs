@@ -18,6 +18,10 @@ impl Server {
     /// [`Error::NotPrimaryLessor`] if this member does not lead, or no quorum answers in time.
     /// Source: etcd `server/etcdserver/server.go`, `ensureLeadership`.
     pub(crate) async fn ensure_leadership(&self) -> Result<(), Error> {
+        // Without a leader, the read index below would fail only after the request timeout.
+        if !self.is_leader() {
+            return Err(Error::NotPrimaryLessor);
+        }
         let (term, asked) = (self.shared.raft.term(), self.shared.clock.elapsed());
         if let Err(error) = self.read_index(Until::Confirmed).await {
             tracing::warn!(%error, "failed to confirm leadership");

@@ -142,3 +142,13 @@ async fn an_isolated_leader_does_not_deny_a_lease_that_its_successor_granted() {
     assert_eq!(renewed, Ok(Some(100)));
     assert_eq!(times.expect("answered").map(|times| times.granted_secs), Some(100));
 }
+
+/// Compat: since 3.7.5, etcd answers without waiting for a read index.
+#[tokio::test(start_paused = true)]
+async fn an_isolated_follower_rejects_a_forwarded_keep_alive_at_once() {
+    let cluster = Simulated::start().await;
+    let id = grant(&cluster.leader, 100).await;
+    cluster.wires.cut(cluster.bystander.member_id());
+    let renewed = timeout(STEP, cluster.bystander.renew_here(id)).await;
+    assert_eq!(renewed, Ok(Err(server::Error::NotPrimaryLessor)));
+}

@@ -57,17 +57,28 @@ fn make(validity_years: u32, hosts: &[String]) -> Result<(String, String), rcgen
     params.key_usages =
         vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment, KeyUsagePurpose::CrlSign];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    for host in hosts {
-        let host = host.rsplit_once(':').map_or(host.as_str(), |(host, _)| host);
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        params.subject_alt_names.push(match host.parse() {
-            Ok(address) => SanType::IpAddress(address),
-            Err(_) => SanType::DnsName(Ia5String::try_from(host)?),
-        });
-    }
+    params.subject_alt_names = alternative_names(hosts)?;
     let key = KeyPair::generate_for(&PKCS_ECDSA_P521_SHA512)?;
     let cert = params.self_signed(&key)?;
     Ok((cert.pem(), key.serialize_pem()))
+}
+
+/// Returns the name or IP address of each host, with or without a port. Skips empty hosts.
+fn alternative_names(hosts: &[String]) -> Result<Vec<SanType>, rcgen::Error> {
+    let mut names = Vec::new();
+    for host in hosts {
+        let host = match host.strip_prefix('[') {
+            Some(rest) => rest.split_once(']').map_or("", |(address, _)| address),
+            None if host.parse::<std::net::Ipv6Addr>().is_ok() => host,
+            None => host.rsplit_once(':').map_or(host.as_str(), |(host, _)| host),
+        };
+        match host.parse() {
+            Ok(address) => names.push(SanType::IpAddress(address)),
+            Err(_) if host.is_empty() => {}
+            Err(_) => names.push(SanType::DnsName(Ia5String::try_from(host)?)),
+        }
+    }
+    Ok(names)
 }
 
 fn write(path: &Path, content: &[u8], mode: u32) -> Result<(), TlsError> {
@@ -79,4 +90,20 @@ fn write(path: &Path, content: &[u8], mode: u32) -> Result<(), TlsError> {
         .open(path)
         .and_then(|mut file| file.write_all(content))
         .map_err(|error| TlsError::file(path, error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Compat: etcd before 3.7.5 writes an empty name for a host without a port, and for an empty host.
+    #[test]
+    fn a_certificate_names_each_host_and_no_empty_one() {
+        let hosts =
+            ["10.0.0.1:2379", "10.0.0.2", "[fd00::1]:2379", "fd00::2", "a.test:2379", "b.test", ":2379", ""];
+        let addresses = ["10.0.0.1", "10.0.0.2", "fd00::1", "fd00::2"];
+        let addresses = addresses.map(|address| SanType::IpAddress(address.parse().unwrap()));
+        let names = ["a.test", "b.test"].map(|name| SanType::DnsName(name.try_into().unwrap()));
+        assert_eq!(alternative_names(&hosts.map(str::to_owned)).unwrap(), [&addresses[..], &names].concat());
+    }
 }
