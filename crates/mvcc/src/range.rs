@@ -327,7 +327,7 @@ impl<'a> Reader<'a> {
 
     fn select(&self, keys: &KeyRange, at: Revision, fetch: usize) -> Vec<Selected<'a>> {
         let mut selected = Vec::new();
-        self.index.walk(keys, &mut |key, entry| {
+        self.index.walk_live(keys, at, &mut |key, entry| {
             if let Some(modification) = entry.live_at(at) {
                 selected.push(Selected { key, modification });
                 if selected.len() == fetch {

@@ -278,7 +278,7 @@ impl Reader<'_> {
         let mut hint = FindHint::default();
         let mut outcome = Ok(true);
         let mut found = false;
-        self.index.walk(&compare.keys, &mut |_, entry| {
+        self.index.walk_live(&compare.keys, self.revision, &mut |_, entry| {
             let Some(latest) = Some(entry.latest()).filter(|_| entry.is_live()) else {
                 return ControlFlow::Continue(());
             };

@@ -64,13 +64,33 @@ impl KeyIndex {
         range: &KeyRange,
         visit: &mut impl FnMut(&'a [u8], &'a KeyEntry) -> ControlFlow<()>,
     ) {
+        self.walk_range(range, None, visit);
+    }
+
+    /// Works like [`KeyIndex::walk`], but skips the subtrees whose keys were all deleted by revision `at`. A walk
+    /// at the latest revision therefore costs at most one leaf per live key.
+    pub fn walk_live<'a>(
+        &'a self,
+        range: &KeyRange,
+        at: Revision,
+        visit: &mut impl FnMut(&'a [u8], &'a KeyEntry) -> ControlFlow<()>,
+    ) {
+        self.walk_range(range, Some(at), visit);
+    }
+
+    fn walk_range<'a>(
+        &'a self,
+        range: &KeyRange,
+        live_at: Option<Revision>,
+        visit: &mut impl FnMut(&'a [u8], &'a KeyEntry) -> ControlFlow<()>,
+    ) {
         let bounds = match range {
             KeyRange::One(_) => return self.walk_one(range.start(), visit),
             KeyRange::From(start) => Bounds { start, end: None },
             KeyRange::Span { start, end } if start < end => Bounds { start, end: Some(end) },
             KeyRange::Span { .. } => return,
         };
-        let _: ControlFlow<()> = self.root.walk(bounds, visit);
+        let _: ControlFlow<()> = self.root.walk(bounds, live_at, visit);
     }
 
     fn walk_one<'a>(&'a self, key: &[u8], visit: &mut impl FnMut(&'a [u8], &'a KeyEntry) -> ControlFlow<()>) {
@@ -81,7 +101,7 @@ impl KeyIndex {
             }
             ControlFlow::Break(())
         };
-        let _: ControlFlow<()> = self.root.walk(Bounds { start: key, end: None }, &mut only);
+        let _: ControlFlow<()> = self.root.walk(Bounds { start: key, end: None }, None, &mut only);
     }
 
     /// Visits the entries modified after revision `after`, in key order. Skips unchanged subtrees.

@@ -129,6 +129,7 @@ impl Node {
     pub fn walk<'a>(
         &'a self,
         bounds: Bounds<'_>,
+        live_at: Option<Revision>,
         visit: &mut impl FnMut(&'a [u8], &'a KeyEntry) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         match self {
@@ -138,8 +139,11 @@ impl Node {
                 }
             }
             Node::Branch(branch) => {
-                for at in branch.indices(bounds) {
-                    branch.children[at].node.walk(bounds, visit)?;
+                for Child { node, summary } in &branch.children[branch.indices(bounds)] {
+                    let is_dead = summary.live == 0 && live_at.is_some_and(|at| summary.newest <= at);
+                    if !is_dead {
+                        node.walk(bounds, live_at, visit)?;
+                    }
                 }
             }
         }

@@ -213,3 +213,27 @@ fn long_keys_split_leaves_early() {
     assert_eq!(index.count(&KeyRange::all(), Revision::MAX), 100);
     assert!(matches!(&*index.root, Node::Branch(_)));
 }
+
+#[test]
+fn a_walk_of_live_keys_skips_deleted_subtrees() {
+    const KEYS: u64 = 10_000;
+    let (mut index, mut model) = (KeyIndex::default(), Model::new());
+    for key in 0..KEYS {
+        push(&mut index, &mut model, &key.to_be_bytes(), 1, false);
+    }
+    for key in (0..KEYS).filter(|key| *key != KEYS / 2) {
+        push(&mut index, &mut model, &key.to_be_bytes(), 2, true);
+    }
+    let visited_and_live = |at| {
+        let (mut visited, mut live) = (0, 0);
+        index.walk_live(&KeyRange::all(), revision(at), &mut |_, entry| {
+            visited += 1;
+            live += u64::from(entry.live_at(revision(at)).is_some());
+            ControlFlow::Continue(())
+        });
+        (visited, live)
+    };
+    assert_eq!(visited_and_live(1).1, KEYS);
+    let (visited, live) = visited_and_live(2);
+    assert!(live == 1 && visited <= super::node::LEAF_LEN_MAX, "{live} of {visited}");
+}
