@@ -142,7 +142,7 @@ impl Services {
     /// watch.
     async fn wait_until_deleted(&self, key: Bytes, revision: Revision) -> Result<(), Status> {
         let spec = watch_of(KeyRange::One(key), revision.next(), Filters { no_put: true, no_delete: false });
-        let mut stream = self.server.watch_hub().open_stream();
+        let mut stream = self.open_hub_stream().await;
         stream.create(spec, revision).map_err(|error| Status::new(Code::Unknown, error.to_string()))?;
         loop {
             let output = tokio::select! {

@@ -33,6 +33,7 @@ pub mod fuzzing;
 mod grpc;
 mod http;
 mod http1;
+mod hub;
 mod json_gateway;
 pub mod proxy;
 mod request;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -297,6 +298,17 @@ impl Lessor {
     /// Returns a lease's keys in ascending order, or no keys if the lease does not exist.
     pub fn keys(&self, id: LeaseId) -> impl Iterator<Item = &Bytes> {
         self.leases.get(&id).into_iter().flat_map(|lease| lease.keys.iter())
+    }
+
+    /// Works like [`Lessor::keys`], but starts after the key `after`, if one is given.
+    pub fn keys_after<'a>(
+        &'a self,
+        id: LeaseId,
+        after: Option<&'a Bytes>,
+    ) -> impl Iterator<Item = &'a Bytes> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let lease = self.leases.get(&id);
+        lease.into_iter().flat_map(move |lease| lease.keys.range::<Bytes, _>((start, Bound::Unbounded)))
     }
 
     /// Returns the number of leases.

@@ -20,6 +20,7 @@ use proto::etcdserverpb::{
 };
 use proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use raft::codec;
+use server::offload::{is_bulky, offload_if};
 use server::{Credentials, Error, LeaseKeys};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -459,15 +460,22 @@ async fn lease_times(local: &Local, request: Request<Incoming>) -> Response<Body
     let Some(request) = request else { return error(StatusCode::BAD_REQUEST, "error unmarshalling request") };
     let keys = if request.keys { LeaseKeys::Listed } else { LeaseKeys::Omitted };
     match local.server().lease_times_here(LeaseId(request.id), keys).await {
-        Ok(Some(times)) => protobuf_response(&LeaseInternalResponse {
-            lease_time_to_live_response: Some(LeaseTimeToLiveResponse {
-                header: Some(ResponseHeader::default()),
-                id: request.id,
-                ttl: times.remaining_secs,
-                granted_ttl: times.granted_secs,
-                keys: times.keys,
-            }),
-        }),
+        Ok(Some(times)) => {
+            // This thread also carries raft's messages.
+            let is_long = is_bulky(&times.keys);
+            let response = LeaseInternalResponse {
+                lease_time_to_live_response: Some(LeaseTimeToLiveResponse {
+                    header: Some(ResponseHeader::default()),
+                    id: request.id,
+                    ttl: times.remaining_secs,
+                    granted_ttl: times.granted_secs,
+                    keys: times.keys,
+                }),
+            };
+            offload_if(is_long, move || protobuf_response(&response))
+                .await
+                .unwrap_or_else(|_| internal_error())
+        }
         Ok(None) => error(StatusCode::NOT_FOUND, &Error::LeaseNotFound.to_string()),
         Err(Error::TimeoutWaitAppliedIndex) => apply_timeout(),
         Err(why) => error(StatusCode::INTERNAL_SERVER_ERROR, &why.to_string()),

@@ -41,6 +41,8 @@ pub use state::environment::Environment;
 pub use state::failure::{Failure, FailureKind};
 pub use state::image::{HashAnswer, SnapshotReader};
 pub use state::metrics::Metrics;
+pub use state::offload;
+pub use state::pins::{FilePin, FilePins};
 pub use state::process_metrics::ProcessMetrics;
 pub use state::progress::{FileProgress, RaftProgress};
 pub use state::shared::StopReason;

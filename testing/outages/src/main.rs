@@ -5,6 +5,7 @@
 //! `--out` receives the last lines of the log of each outage.
 
 mod beside_etcd;
+mod callers;
 mod certificates;
 mod disks;
 mod evidence;
@@ -27,6 +28,7 @@ use support::failure::{During, Outcome, fail};
 type Scenario = (&'static str, fn(&Site) -> Outcome);
 
 const SCENARIOS: &[&[Scenario]] = &[
+    callers::SCENARIOS,
     certificates::SCENARIOS,
     disks::SCENARIOS,
     lost_data::SCENARIOS,

@@ -23,6 +23,8 @@ use self::metrics::BudgetMetrics;
 
 /// The most memory with which a response counts as a small read or a short list.
 pub(crate) const SHORT_BYTES_MAX: usize = 4 << 20;
+/// The least memory that paused streams may keep outside the lists' shares. It is the default for a small machine.
+const PAUSED_BYTES_MIN: usize = 32 << 20;
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) struct Budget {
@@ -115,20 +117,24 @@ impl Budget {
     /// Waits for room. The caller must hold none, and must poll this future whenever it is woken.
     ///
     /// # Errors
-    /// Fails with "too many requests" at `deadline`.
+    /// Fails with "too many requests" at `deadline`, if there is one.
     pub(crate) async fn reserve(
         self: &Arc<Self>,
         bytes: usize,
-        deadline: Instant,
+        deadline: impl Into<Option<Instant>>,
     ) -> Result<Room, server::Error> {
         if let Some(room) = self.try_reserve(bytes) {
             return Ok(room);
         }
-        let place = Place::join(self, bytes);
+        let (place, deadline) = (Place::join(self, bytes), deadline.into());
         loop {
             if let Some(room) = self.admit(bytes, Some(place.ticket)) {
                 return Ok(room);
             }
+            let Some(deadline) = deadline else {
+                place.wake.notified().await;
+                continue;
+            };
             if tokio::time::timeout_at(deadline, place.wake.notified()).await.is_err() {
                 self.metrics.refused.inc();
                 self.metrics.refused_bytes.inc_by(bytes as u64);
@@ -240,6 +246,22 @@ impl Room {
         }
         self.enter(&mut ledger);
         share.is_some()
+    }
+
+    /// Makes the room exempt, with a size of `bytes`, so that it blocks no list. Returns `false` and changes
+    /// nothing if the exempt rooms would then exceed an eighth of the budget.
+    pub(crate) fn make_exempt(&mut self, bytes: usize) -> bool {
+        let budget = &self.budget;
+        let mut ledger = budget.ledger.lock();
+        self.leave(&mut ledger);
+        let fits = ledger.exempt.bytes + bytes <= budget.side_bytes_max.max(PAUSED_BYTES_MIN);
+        if fits {
+            budget.metrics.held_bytes.add(bytes as i64 - self.bytes as i64);
+            (self.share, self.bytes) = (Share::Exempt, bytes);
+            ledger.wake_first();
+        }
+        self.enter(&mut ledger);
+        fits
     }
 
     fn enter(&self, ledger: &mut Ledger) {

@@ -4,13 +4,14 @@ use std::collections::HashMap;
 use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
-use std::task::Poll;
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{HeaderValue, Method as HttpMethod, Request, Response};
 use hyper::body::Incoming;
 use proto::rpc::{self, Kind, Rpc};
+use server::offload::offload_if;
 use tokio::sync::mpsc;
 
 use super::body::{Body, BoxFuture, CONTENT_TYPE, GrpcBody, Stream, status_response};
@@ -31,9 +32,13 @@ const BIDI_AHEAD: usize = 32;
 const AHEAD_BYTES: usize = 64 * 1024;
 /// Server streams send large messages, so only one is queued at a time.
 const SERVER_STREAM_AHEAD: usize = 1;
+/// Txns nest, so their number of operations is limited only by their size. Decoding and checking a txn of up to this
+/// size takes a few milliseconds at worst. A larger one begins on another thread.
+const TXN_INLINE_BYTES: usize = 64 * 1024;
+const TXN_PATH: &str = "/etcdserverpb.KV/Txn";
 
 type UnaryHandler =
-    Box<dyn Fn(Call, Bytes) -> Result<BoxFuture<Result<Message, Status>>, Status> + Send + Sync>;
+    Arc<dyn Fn(Call, Bytes) -> Result<BoxFuture<Result<Message, Status>>, Status> + Send + Sync>;
 type StreamHandler = Box<dyn Fn(Call, Inbound, Outbound) -> BoxFuture<Result<(), Status>> + Send + Sync>;
 
 enum Handler {
@@ -292,19 +297,24 @@ impl Router {
             Handler::Unary(handler, describer) => {
                 let payload = inbound.next_payload().await?.ok_or_else(no_message)?;
                 check_deadline(deadline)?;
-                let answer = handler(call, payload.clone())?;
+                let is_large_txn = payload.len() > TXN_INLINE_BYTES && method.path == TXN_PATH;
+                let answer = if is_large_txn {
+                    Box::pin(begin_aside(Arc::clone(handler), call, payload.clone())).await?
+                } else {
+                    handler(call, payload.clone())?
+                };
                 guard.begin(&method.metrics);
                 guard.begin_operation(|| (describer.operation)(&payload));
                 method.metrics.msg_received.inc();
                 let begun_at = Instant::now();
                 let outcome = with_deadline(deadline, answer).await;
-                self.log_request_stats(
-                    method.path,
-                    &connection.remote,
-                    begun_at,
-                    || (describer.summarize)(&payload),
-                    &outcome,
-                );
+                let took = begun_at.elapsed();
+                if took > self.warn_above || tracing::enabled!(tracing::Level::DEBUG) {
+                    let summarize = describer.summarize;
+                    let request = offload_if(is_large_txn, move || summarize(&payload)).await;
+                    let request = request.unwrap_or(RequestSummary::NONE);
+                    self.log_request_stats(method.path, &connection.remote, took, &request, &outcome);
+                }
                 let message = match outcome.and_then(check_size) {
                     Ok(message) => message.encoded(encoding).await,
                     Err(status) => Err(status),
@@ -365,16 +375,10 @@ impl Router {
         &self,
         path: &str,
         remote: &str,
-        begun_at: Instant,
-        summarize: impl FnOnce() -> RequestSummary,
+        took: Duration,
+        request: &RequestSummary,
         outcome: &Result<Message, Status>,
     ) {
-        let took = begun_at.elapsed();
-        let slow = took > self.warn_above;
-        if !slow && !tracing::enabled!(tracing::Level::DEBUG) {
-            return;
-        }
-        let request = summarize();
         let (response_count, response_size) = match outcome {
             Ok(message) if request.count >= 0 => (message.log_count, message.payload_len() as i64),
             _ => (-1, -1),
@@ -395,7 +399,7 @@ impl Router {
                 )
             };
         }
-        if slow {
+        if took > self.warn_above {
             record!(warn);
         } else {
             record!(debug);
@@ -420,10 +424,28 @@ where
     F: Fn(Call, M) -> R + Send + Sync + 'static,
     R: Future<Output = Result<Message, Status>> + Send + 'static,
 {
-    Box::new(move |call, payload| {
+    Arc::new(move |call, payload| {
         let request = decode::<M>(payload)?;
         Ok(Box::pin(handler(call, request)))
     })
+}
+
+/// Decodes a request and runs its handler on a blocking thread, until the handler first waits. Returns the rest.
+async fn begin_aside(
+    handler: UnaryHandler,
+    call: Call,
+    payload: Bytes,
+) -> Result<BoxFuture<Result<Message, Status>>, Status> {
+    let begin = move || {
+        check_deadline(call.deadline)?;
+        let mut answer = handler(call, payload)?;
+        // The caller's next poll replaces this waker.
+        if let Poll::Ready(outcome) = answer.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            answer = Box::pin(std::future::ready(outcome));
+        }
+        Ok(answer)
+    };
+    offload_if(true, begin).await?
 }
 
 pub(crate) fn no_message() -> Status {

@@ -145,7 +145,10 @@ impl Shared {
         match decode_path(request.uri().path()).as_str() {
             "/metrics" => {
                 self.server.refresh_metrics();
-                metrics_page(&self.registry, request)
+                // Clients choose some labels, so the page has no bounded size.
+                let (registry, request) = (self.registry.clone(), request.clone());
+                let page = tokio::task::spawn_blocking(move || metrics_page(&registry, &request)).await;
+                page.unwrap_or_else(|_| plain_error(StatusCode::SERVICE_UNAVAILABLE, "server stopped"))
             }
             "/health" => self.health(request).await,
             path if path.starts_with("/livez") || path.starts_with("/readyz") => {

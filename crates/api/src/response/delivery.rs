@@ -4,7 +4,9 @@
 //!
 //! - Unsent records hold a read transaction open, which prevents the database file from reusing freed pages.
 //!   The task copies them into memory once the budget has room. Records that exceed the whole budget stay in the file.
+//!   A response that cannot be copied is registered as a pin of the file.
 //! - The task discards the response if the client has stalled while another list, or the copy, waits for room.
+//!   A chunk of a stream is small, so it is copied and leaves the lists' shares instead, if it can.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -12,6 +14,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
+use server::{FilePin, Server};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -33,15 +36,29 @@ static COPYING: Semaphore = Semaphore::const_new(1);
 
 /// The time at which a call last made progress. The chunks of a stream share it.
 #[derive(Clone)]
-pub(super) struct Progress {
+pub(crate) struct Progress {
     last: Arc<Mutex<Instant>>,
-    /// The client's connection, for the log. `None` for a small read.
-    client: Option<Arc<Connection>>,
+    /// The client's connection and the member, to name the client in logs and conditions. `None` only in tests.
+    client: Option<(Arc<Connection>, Server)>,
+    is_stream: bool,
 }
 
 impl Progress {
-    pub(super) fn new(client: Option<Arc<Connection>>) -> Progress {
-        Progress { last: Arc::new(Mutex::new(Instant::now())), client }
+    pub(crate) fn of(connection: &Arc<Connection>, server: &Server) -> Progress {
+        Progress::new(Some((Arc::clone(connection), server.clone())))
+    }
+
+    fn new(client: Option<(Arc<Connection>, Server)>) -> Progress {
+        Progress { last: Arc::new(Mutex::new(Instant::now())), client, is_stream: false }
+    }
+
+    /// Marks the call as a stream of chunks.
+    pub(super) fn streaming(self) -> Progress {
+        Progress { is_stream: true, ..self }
+    }
+
+    fn pin_file(&self) -> Option<FilePin> {
+        self.client.as_ref().map(|(connection, server)| server.file().pins.pin(&connection.remote, "list"))
     }
 
     fn record(&self) {
@@ -71,6 +88,15 @@ impl Unsent {
         }
         self.file_bytes = 0;
         Ok(())
+    }
+
+    /// Takes room for a copy outside the lists' shares. Returns `false` if there is none.
+    fn reserve_exempt_copy(&mut self) -> bool {
+        let fits = self.room.make_exempt(self.room.bytes() + self.file_bytes.min(self.bytes));
+        if fits {
+            self.file_bytes = 0;
+        }
+        fits
     }
 }
 
@@ -125,10 +151,13 @@ async fn supervise(unsent: SharedUnsent, budget: Arc<Budget>, progress: Progress
         () = release_file(&unsent, &budget, &progress) => stalled(&progress, &budget).await,
         () = stalled(&progress, &budget) => {}
     }
+    if progress.is_stream && unsent.lock().as_mut().is_some_and(Unsent::reserve_exempt_copy) {
+        return copy(&unsent).await;
+    }
     let Some(ended) = unsent.lock().take() else { return };
     budget.metrics.stalled.inc();
     tracing::warn!(
-        "remote-addr" = progress.client.as_ref().map(|client| client.remote.as_str()),
+        "remote-addr" = progress.client.as_ref().map(|(client, _)| client.remote.as_str()),
         "held-bytes" = ended.room.bytes(),
         "ended a list because its client stopped reading and the memory budget is full"
     );
@@ -149,9 +178,15 @@ async fn stalled(progress: &Progress, budget: &Budget) {
 ///
 /// The copy for a client that still reads uses only spare room, because that response cannot be ended to free it.
 async fn release_file(unsent: &SharedUnsent, budget: &Budget, progress: &Progress) {
-    let mut waiting = None;
+    let (mut waiting, mut pin) = (None, None::<FilePin>);
     loop {
+        let stalled_at = progress.stalls_at();
         sleep(COPY_INTERVAL).await;
+        if let Some(pin) = &pin
+            && progress.stalls_at() > stalled_at
+        {
+            pin.note_read();
+        }
         let _one_at_a_time = COPYING.acquire().await;
         drop(waiting.take());
         let growth = if Instant::now() < progress.stalls_at() { Growth::IfSpare } else { Growth::IfFits };
@@ -159,14 +194,18 @@ async fn release_file(unsent: &SharedUnsent, budget: &Budget, progress: &Progres
         if let Err(bytes) = reserved {
             waiting =
                 (growth == Growth::IfFits && budget.could_hold(bytes)).then(|| budget.begin_waiting(bytes));
+            pin = pin.or_else(|| progress.pin_file());
             continue;
         }
-        // A low-priority thread could be preempted while it holds the lock, and block a thread of the runtime.
-        // So this task copies, and lets all other tasks run between its steps.
-        while unsent.lock().as_mut().is_some_and(|unsent| unsent.segments.copy_some()) {
-            tokio::task::yield_now().await;
-        }
-        return;
+        return copy(unsent).await;
+    }
+}
+
+/// Copies in steps, and lets all other tasks run between them. A low-priority thread could be preempted while it
+/// holds the lock, and block a thread of the runtime.
+async fn copy(unsent: &SharedUnsent) {
+    while unsent.lock().as_mut().is_some_and(|unsent| unsent.segments.copy_some()) {
+        tokio::task::yield_now().await;
     }
 }
 
@@ -211,11 +250,15 @@ mod tests {
     }
 
     fn list(budget: &Arc<Budget>, file: &Arc<MemorySource>) -> Message {
+        response(budget, file, Progress::new(None))
+    }
+
+    fn response(budget: &Arc<Budget>, file: &Arc<MemorySource>, progress: Progress) -> Message {
         let restored = Store::restore(file.clone(), CompactionsOnFile::default(), &mut |_, _| {}).unwrap();
         let result = restored.store.cell().load().range(&RangeQuery::latest(KeyRange::all())).unwrap();
         let draft = range_response(result, RangeParts { header: None, more: false, count: 3_000 });
         let room = budget.try_reserve(draft.needed_bytes(Encoding::Identity)).unwrap();
-        draft.deliver(room, Encoding::Identity, Progress::new(None)).unwrap()
+        draft.deliver(room, Encoding::Identity, progress).unwrap()
     }
 
     async fn take_piece(message: &mut Message) -> Result<Option<bytes::Bytes>, Status> {
@@ -297,6 +340,21 @@ mod tests {
         assert_eq!(last_taken.elapsed().as_secs(), 30);
         assert_eq!((budget.metrics.stalled.get(), Arc::strong_count(&file)), (1, 1));
         assert_eq!(take_piece(&mut message).await.unwrap_err().message, "etcdserver: too many requests");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn paused_streams_make_way_and_keep_their_chunks_up_to_a_limit() {
+        let (budget, file) = setup(MIB);
+        let mut chunks = Vec::new();
+        // Each takes 3.3 MiB of 32.
+        for _ in 0..10 {
+            assert_eq!(budget.metrics.stalled.get(), 0);
+            chunks.push(response(&budget, &file, Progress::new(None).streaming()));
+            drop(budget.reserve(MIB, None).await.unwrap());
+        }
+        sleep(COPY_INTERVAL).await;
+        assert_eq!((budget.metrics.stalled.get(), Arc::strong_count(&file)), (1, 1));
+        assert!(chunks.remove(0).into_payload() == list(&budget, &file).into_payload());
     }
 
     #[tokio::test(start_paused = true)]

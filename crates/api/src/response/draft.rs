@@ -79,6 +79,7 @@ impl Draft {
         self,
         budget: &Arc<Budget>,
         encoding: Encoding,
+        progress: impl FnOnce() -> Progress,
     ) -> Result<Option<Message>, Status> {
         if self.is_one_piece() {
             return Ok(Some(self.into_piece()));
@@ -87,7 +88,7 @@ impl Draft {
         if bytes > SHORT_BYTES_MAX || encoding == Encoding::Gzip {
             return Ok(None);
         }
-        self.deliver(budget.charge(bytes), Encoding::Identity, Progress::new(None)).map(Some)
+        self.deliver(budget.charge(bytes), Encoding::Identity, progress()).map(Some)
     }
 
     /// Returns a message that holds `room` until the client has taken it. Compresses on the calling thread.

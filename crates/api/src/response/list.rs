@@ -3,15 +3,18 @@
 //! The index gives the number of keys but not their size. A list therefore reserves an estimate, looks up its
 //! records, and then corrects its room. If the correction does not fit, the list drops everything, waits for
 //! the measured size, and looks the records up again.
+//!
+//! A stream that has sent a chunk waits without a limit of its own, because clients do not resume a failed one.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use mvcc::{KeyRange, RangeQuery, ReadAt, Revision, View};
 use tokio::task::spawn_blocking;
 
 use super::delivery::Progress;
 use super::draft::{BUFFERED_BYTES, Draft};
-use super::lookup_pool;
+use super::lookup_pool::{self, CompareThread};
 use crate::budget::{Growth, Room, SHORT_BYTES_MAX, wait_deadline};
 use crate::context::{Services, join_error_status};
 use crate::grpc::framing::Encoding;
@@ -20,7 +23,7 @@ use crate::grpc::{Call, Message, Outbound, Status};
 /// The most keys of a small read, which waits for no room and may run on the runtime's thread.
 pub(crate) const SMALL_KEYS_MAX: usize = 128;
 /// A lookup of this many keys takes about a millisecond. Longer ones queue for the low-priority threads.
-const SHORT_KEYS_MAX: usize = 4096;
+pub(crate) const SHORT_KEYS_MAX: usize = 4096;
 
 /// A call that is answered with one list, or with a stream of them.
 pub(crate) struct ListCall<'a> {
@@ -28,6 +31,10 @@ pub(crate) struct ListCall<'a> {
     call: &'a Call,
     stream: Option<&'a Outbound>,
     progress: Progress,
+    /// Whether a response has been built, after which the call is never refused.
+    has_begun: AtomicBool,
+    /// Set for a txn with long compares.
+    compare_thread: Option<CompareThread>,
 }
 
 enum Attempt<T> {
@@ -38,7 +45,14 @@ enum Attempt<T> {
 
 impl<'a> ListCall<'a> {
     pub(crate) fn new(services: &'a Services, call: &'a Call, stream: Option<&'a Outbound>) -> ListCall<'a> {
-        ListCall { services, call, stream, progress: Progress::new(Some(Arc::clone(&call.connection))) }
+        let progress = Progress::of(&call.connection, &services.server);
+        let progress = if stream.is_some() { progress.streaming() } else { progress };
+        ListCall { services, call, stream, progress, has_begun: AtomicBool::new(false), compare_thread: None }
+    }
+
+    /// Waits for a thread on which [`ListCall::build`] can run long compares. The caller must hold no view.
+    pub(crate) async fn with_compare_thread(self) -> ListCall<'a> {
+        ListCall { compare_thread: Some(CompareThread::acquire().await), ..self }
     }
 
     /// Reserves room for `queries`, and calls `read`, which runs them, once or twice.
@@ -72,13 +86,17 @@ impl<'a> ListCall<'a> {
                         stream.drained().await;
                     }
                     let deadline = *deadline.get_or_insert_with(|| wait_deadline(self.call.deadline));
+                    let deadline = (!self.has_begun.load(Ordering::Relaxed)).then_some(deadline);
                     let room =
                         budget.reserve(bytes, deadline).await.inspect_err(|_| self.log_refusal(bytes))?;
                     (room, newest_view()?)
                 }
             };
             match self.attempt(view, keys, room, growth, read.clone()).await? {
-                Attempt::Built(message, extra) => return Ok((message, extra)),
+                Attempt::Built(message, extra) => {
+                    self.has_begun.store(true, Ordering::Relaxed);
+                    return Ok((message, extra));
+                }
                 // Writes may enlarge the list again while it waits. That must not starve it.
                 Attempt::NeedsBytes(needed) => (bytes, growth) = (needed, Growth::Always),
             }
@@ -143,10 +161,10 @@ impl<'a> ListCall<'a> {
             }
             Ok(Attempt::Built(draft.deliver(room, encoding, progress)?, extra))
         };
-        if is_long {
-            lookup_pool::run(work).await?
-        } else {
-            spawn_blocking(work).await.map_err(join_error_status)?
+        match self.compare_thread.clone() {
+            Some(thread) => thread.run(work).await?,
+            None if is_long => lookup_pool::run(work).await?,
+            None => spawn_blocking(work).await.map_err(join_error_status)?,
         }
     }
 }

@@ -3,7 +3,7 @@
 pub(crate) mod delivery;
 pub(crate) mod draft;
 pub(crate) mod list;
-mod lookup_pool;
+pub(crate) mod lookup_pool;
 mod pacing;
 mod segments;
 pub(crate) mod wire;

@@ -150,7 +150,7 @@ impl Services {
 
     /// Streams the puts of `key` until it is deleted or a compaction cancels the watch.
     async fn stream_puts(&self, key: KeyRange, after: Revision, out: &Outbound) -> Result<(), Status> {
-        let mut stream = self.server.watch_hub().open_stream();
+        let mut stream = self.open_hub_stream().await;
         create(&mut stream, key, after, Filters::default())?;
         loop {
             let batch = match std::future::poll_fn(|cx| stream.poll_next(cx)).await {
@@ -168,7 +168,7 @@ impl Services {
     }
 
     async fn wait_for_claim(&self, name: &[u8], after: Revision) -> Result<(), Status> {
-        let mut stream = self.server.watch_hub().open_stream();
+        let mut stream = self.open_hub_stream().await;
         create(&mut stream, claims_to(name), after, Filters { no_put: false, no_delete: true })?;
         loop {
             match std::future::poll_fn(|cx| stream.poll_next(cx)).await {

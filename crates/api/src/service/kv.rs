@@ -7,22 +7,31 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use mvcc::{KeyRange, RangeQuery, RangeResult, RangeStream, StreamChunk, Txn, View, Want};
+use apply::{OpOutcome, TxnOutcome};
+use mvcc::{
+    Compare, CompareTarget, KeyRange, RangeQuery, RangeResult, RangeStream, SortTarget, StreamChunk, Txn,
+    View, Want,
+};
 use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
 };
+use server::offload::{INLINE_BYTES_MAX, INLINE_ITEMS_MAX, is_bulky, offload_if};
 use server::{ReadMode, Server};
 
 use super::rpcs;
-use crate::context::{OnLearner, Services, join_error_status};
+use crate::context::{OnLearner, Services};
 use crate::grpc::router::Summarize;
 use crate::grpc::{Call, Message, Outbound, Router, Status};
 use crate::request::check;
+use crate::response::delivery::Progress;
 use crate::response::draft::Draft;
-use crate::response::list::{ListCall, SMALL_KEYS_MAX, past_revision};
+use crate::response::list::{ListCall, SHORT_KEYS_MAX, SMALL_KEYS_MAX, past_revision};
+use crate::response::lookup_pool;
 use crate::response::wire::{self, RangeParts};
 
 const SERVICE: &str = "etcdserverpb.KV";
+/// Comparing this many bytes of two values counts as one more key, because it reads one more page.
+const COMPARED_BYTES_PER_KEY: usize = 4096;
 
 pub(super) fn register(services: &Services, router: &mut Router) {
     rpcs!(services, router, SERVICE, {
@@ -84,7 +93,7 @@ impl Services {
         let query = apply::range_query(request);
         if keys_to_read(&view, &query) <= SMALL_KEYS_MAX {
             let (draft, records) = self.range_draft(&view, &query)?;
-            if let Some(message) = draft.deliver_small(&self.budget, call.encoding)? {
+            if let Some(message) = self.deliver_small(call, draft)? {
                 return Ok((message, records));
             }
         }
@@ -95,6 +104,10 @@ impl Services {
         Box::pin(ListCall::new(self, call, None).build(view, queries, authorize, read)).await
     }
 
+    fn deliver_small(&self, call: &Call, draft: Draft) -> Result<Option<Message>, Status> {
+        draft.deliver_small(&self.budget, call.encoding, || Progress::of(&call.connection, &self.server))
+    }
+
     fn range_draft(&self, view: &View, query: &RangeQuery) -> Result<(Draft, usize), Status> {
         let result = view.range(query).map_err(|error| self.server.read_error(error))?;
         let (parts, records) = (RangeParts::of(&result, self.header(result.revision)), result.records.len());
@@ -103,10 +116,11 @@ impl Services {
 
     /// Runs a query of the lock and election services, outside the budget.
     pub(crate) async fn read_view(&self, view: Arc<View>, query: RangeQuery) -> Result<RangeResult, Status> {
-        let result = if keys_to_read(&view, &query) <= SMALL_KEYS_MAX {
-            view.range(&query)
-        } else {
-            tokio::task::spawn_blocking(move || view.range(&query)).await.map_err(join_error_status)?
+        let keys = keys_to_read(&view, &query);
+        let read = move || view.range(&query);
+        let result = match keys {
+            ..=SHORT_KEYS_MAX => offload_if(keys > SMALL_KEYS_MAX, read).await?,
+            _ => lookup_pool::run(read).await?,
         };
         Ok(result.map_err(|error| self.server.read_error(error))?)
     }
@@ -158,7 +172,8 @@ impl Services {
         self.admit_unary(&call, OnLearner::Refused)?;
         check::delete_range(&request)?;
         let outcome = self.server_for(&call).await?.delete_range(request).await?;
-        Ok(self.charged(wire::delete_range_response(&self.header(outcome.revision), &outcome)))
+        let (header, is_long) = (self.header(outcome.revision), is_bulky(&outcome.previous));
+        Ok(self.charged(offload_if(is_long, move || wire::delete_range_response(&header, &outcome)).await?))
     }
 
     async fn txn(&self, call: Call, request: TxnRequest) -> Result<Message, Status> {
@@ -168,7 +183,8 @@ impl Services {
             return self.read_txn(&call, request).await;
         }
         let (revision, outcome) = self.server_for(&call).await?.txn(request).await?;
-        Ok(self.charged(wire::txn_response(&self.header(revision), &outcome)))
+        let (header, is_long) = (self.header(revision), Allowance::FULL.after(&outcome).is_none());
+        Ok(self.charged(offload_if(is_long, move || wire::txn_response(&header, &outcome)).await?))
     }
 
     /// Serves a read-only txn from a view, without proposing it.
@@ -201,21 +217,30 @@ impl Services {
         &self,
         call: &Call,
         server: &Server,
-        view: Arc<View>,
+        mut view: Arc<View>,
         request: &TxnRequest,
     ) -> Result<(Message, usize), Status> {
         let txn = apply::txn(request.clone());
         let queries = || check::ranges(request).map(apply::range_query);
-        if queries().map(|query| keys_to_read(&view, &query)).sum::<usize>() <= SMALL_KEYS_MAX {
+        let compared: usize = txn.compares.iter().map(|compare| keys_to_compare(&view, compare)).sum();
+        let read: usize = queries().map(|query| keys_to_read(&view, &query)).sum();
+        if compared.max(read) <= SMALL_KEYS_MAX {
             let (draft, ranges) = self.read_txn_draft(&view, &txn)?;
-            if let Some(message) = draft.deliver_small(&self.budget, call.encoding)? {
+            if let Some(message) = self.deliver_small(call, draft)? {
                 return Ok((message, ranges));
             }
         }
         let queries = queries().collect();
         let authorize = || server.may_read_txn(request);
         let read = move |services: &Services, view: &View| services.read_txn_draft(view, &txn);
-        Box::pin(ListCall::new(self, call, None).build(view, queries, authorize, read)).await
+        let mut list = ListCall::new(self, call, None);
+        if compared > SHORT_KEYS_MAX {
+            drop(view);
+            list = Box::pin(list.with_compare_thread()).await;
+            view = self.server.view();
+            authorize()?;
+        }
+        Box::pin(list.build(view, queries, authorize, read)).await
     }
 
     fn read_txn_draft(&self, view: &View, txn: &Txn) -> Result<(Draft, usize), Status> {
@@ -242,9 +267,76 @@ fn keys_to_read(view: &View, query: &RangeQuery) -> usize {
     if query.want == Want::Count {
         return 1;
     }
+    // Such a sort may read all of each value.
+    if query.sort.target == SortTarget::Value {
+        return view.count(&query.keys).saturating_mul(SMALL_KEYS_MAX);
+    }
     let sorted = query.sort != mvcc::Sort::default() || query.filters != mvcc::RevisionFilters::default();
     match query.limit {
         Some(limit) if limit <= SMALL_KEYS_MAX && !sorted => limit,
         _ => view.count(&query.keys),
+    }
+}
+
+/// Estimates the work of a compare, in keys.
+fn keys_to_compare(view: &View, compare: &Compare) -> usize {
+    let keys = if matches!(compare.keys, KeyRange::One(_)) { 1 } else { view.count(&compare.keys) };
+    match &compare.target {
+        CompareTarget::Value(given) => keys * (1 + given.len() / COMPARED_BYTES_PER_KEY),
+        _ => keys,
+    }
+}
+
+/// The part of a write's response that may still be encoded on the runtime's thread.
+#[derive(Clone, Copy)]
+struct Allowance {
+    items: usize,
+    bytes: usize,
+}
+
+impl Allowance {
+    const FULL: Allowance = Allowance { items: INLINE_ITEMS_MAX, bytes: INLINE_BYTES_MAX };
+
+    /// Subtracts the operations and records of `txn`. Returns `None` as soon as they exceed the allowance.
+    fn after(mut self, txn: &TxnOutcome) -> Option<Allowance> {
+        for op in &txn.responses {
+            let records = match op {
+                OpOutcome::Range(range) => &range.records[..],
+                OpOutcome::Put(put) => put.previous.as_slice(),
+                OpOutcome::DeleteRange(delete) => &delete.previous[..],
+                OpOutcome::Txn(nested) => {
+                    self = self.after(nested)?;
+                    &[]
+                }
+            };
+            self.items = self.items.checked_sub(1 + records.len())?;
+            self.bytes = self.bytes.checked_sub(records.iter().map(|record| record.len()).sum())?;
+        }
+        Some(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use apply::RangeOutcome;
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[test]
+    fn the_allowance_counts_nested_operations_records_and_bytes() {
+        let txn = |responses| TxnOutcome { succeeded: true, responses };
+        let range = |count, len| {
+            OpOutcome::Range(RangeOutcome {
+                records: vec![Bytes::from(vec![0; len]); count],
+                ..Default::default()
+            })
+        };
+        let fits =
+            |op: OpOutcome| Allowance::FULL.after(&txn(vec![OpOutcome::Txn(txn(vec![op; 2]))])).is_some();
+        assert!(fits(range(2_000, 1_000)));
+        assert!(!fits(range(2_100, 1)));
+        assert!(!fits(range(3, 1 << 20)));
+        assert!(!fits(OpOutcome::Txn(txn(vec![range(0, 0); 2_100]))));
     }
 }

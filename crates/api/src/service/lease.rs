@@ -8,6 +8,7 @@ use proto::etcdserverpb::{
     LeaseTimeToLiveResponse,
 };
 use server::LeaseKeys;
+use server::offload::{INLINE_ITEMS_MAX, is_bulky, offload_if};
 
 use super::rpcs;
 use crate::context::{OnLearner, Services};
@@ -52,7 +53,6 @@ impl Services {
         let keys = if request.keys { LeaseKeys::Listed } else { LeaseKeys::Omitted };
         let server = self.server_for_user(&call).await?;
         let times = server.lease_times(LeaseId(request.id), keys).await?;
-        server.may_read_keys(times.as_ref().map_or(&[], |times| &times.keys))?;
         let header = Some(self.header_now().to_proto());
         let response = match times {
             Some(times) => LeaseTimeToLiveResponse {
@@ -65,16 +65,21 @@ impl Services {
             // Compat: an unknown lease is not an error.
             None => LeaseTimeToLiveResponse { header, id: request.id, ttl: -1, ..Default::default() },
         };
-        Ok(self.charged(Message::encode(&response)))
+        let is_long = is_bulky(&response.keys);
+        let encode = move || server.may_read_keys(&response.keys).map(|()| Message::encode(&response));
+        Ok(self.charged(offload_if(is_long, encode).await??))
     }
 
     async fn lease_leases(&self, call: Call, _: LeaseLeasesRequest) -> Result<Message, Status> {
         self.admit_unary(&call, OnLearner::Refused)?;
         let leases = self.server.leases().await;
         self.server_for_user(&call).await?.may_access_leased(&leases, Access::Read).await?;
-        let leases = leases.into_iter().map(|id| LeaseStatus { id: id.0 }).collect();
-        let response = LeaseLeasesResponse { header: Some(self.header_now().to_proto()), leases };
-        Ok(self.charged(Message::encode(&response)))
+        let (header, is_long) = (Some(self.header_now().to_proto()), leases.len() > INLINE_ITEMS_MAX);
+        let encode = move || {
+            let leases = leases.into_iter().map(|id| LeaseStatus { id: id.0 }).collect();
+            Message::encode(&LeaseLeasesResponse { header, leases })
+        };
+        Ok(self.charged(offload_if(is_long, encode).await?))
     }
 
     async fn lease_keep_alive(&self, call: Call, inbound: Inbound, out: Outbound) -> Result<(), Status> {

@@ -12,7 +12,7 @@ use proto::etcdserverpb::{
     MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
 use proto::version::RELEASE;
-use server::{DEFAULT_QUOTA_BYTES, Error, SnapshotReader, low_priority};
+use server::{DEFAULT_QUOTA_BYTES, Error, FilePin, SnapshotReader, low_priority};
 use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
 
@@ -176,8 +176,9 @@ impl Services {
             "sending database snapshot to client"
         );
         let (queue, mut blobs) = mpsc::channel(SNAPSHOT_AHEAD);
+        let pin = server.file().pins.pin(remote, "snapshot");
         // The thread exits after the last blob, or when `blobs` is dropped.
-        let reading = low_priority::spawn("snapshot", move || read_snapshot(reader, &queue));
+        let reading = low_priority::spawn("snapshot", move || read_snapshot(reader, &pin, &queue));
         if let Err(error) = reading {
             tracing::warn!(%error, "failed to start a thread for a snapshot");
             return Err(Error::TooManyRequests.into());
@@ -206,7 +207,11 @@ impl Services {
     }
 }
 
-fn read_snapshot(mut reader: SnapshotReader, queue: &mpsc::Sender<Result<SnapshotResponse, Status>>) {
+fn read_snapshot(
+    mut reader: SnapshotReader,
+    pin: &FilePin,
+    queue: &mpsc::Sender<Result<SnapshotResponse, Status>>,
+) {
     let version = reader.version.map_or_else(String::new, |version| version.to_string());
     let mut hash = Sha256::new();
     let mut left = reader.size();
@@ -234,6 +239,7 @@ fn read_snapshot(mut reader: SnapshotReader, queue: &mpsc::Sender<Result<Snapsho
         if queue.blocking_send(message).is_err() || failed {
             return;
         }
+        pin.note_read();
     }
     let blob = hash.finalize().to_vec().into();
     let last = SnapshotResponse { header: None, remaining_bytes: 0, blob, version };

@@ -13,6 +13,8 @@ use prometheus::local::LocalHistogram;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use server::offload::{is_bulky, offload_if};
+use tokio::task::consume_budget;
 
 use super::rpcs;
 use crate::context::{OnLearner, Services};
@@ -70,7 +72,7 @@ impl Services {
         mut inbound: Inbound,
         out: &Outbound,
     ) -> Result<(), Status> {
-        let mut stream = self.server.watch_hub().open_stream();
+        let mut stream = self.open_hub_stream().await;
         let (mut progress, mut times) = (self.progress_timer(), self.event_times());
         // Compat: a client that has sent its last request still gets events.
         let mut requests_end = false;
@@ -90,7 +92,10 @@ impl Services {
                 request = inbound.next::<WatchRequest>(), if !requests_end && stream.accepts_requests() => {
                     requests_end = self.handle_received(call, request, &mut stream, out).await?;
                 }
-                _ = progress.tick() => stream.tick_progress(),
+                _ = progress.tick() => {
+                    self.hub_is_free().await;
+                    stream.tick_progress();
+                }
             }
         }
     }
@@ -138,6 +143,9 @@ impl Services {
         stream: &mut Stream,
         out: &Outbound,
     ) -> Result<(), Status> {
+        // Requests without a response never wait, so a flood of them would otherwise keep the worker.
+        consume_budget().await;
+        self.hub_is_free().await;
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => {
                 let refusal = match self.may_watch(call, &request).await {
@@ -242,8 +250,10 @@ impl Services {
         let header = self.header(batch.revision);
         let watch_id = batch.watch_id.0;
         if !batch.fragment {
-            out.send(wire::watch_events(&header, watch_id, false, &batch.events)).await?;
-            return Ok(());
+            // A revision is never split, so one response can hold any number of events.
+            let is_long = is_bulky(&batch.events);
+            let encode = move || wire::watch_events(&header, watch_id, false, &batch.events);
+            return out.send(offload_if(is_long, encode).await?).await;
         }
         let overhead = wire::watch_events_overhead(&header, watch_id, true);
         let pieces = fragments(&batch.events, overhead, self.fragment_limit_bytes);

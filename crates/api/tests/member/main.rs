@@ -3,6 +3,7 @@
 //! Tests of the API of a real member, with real clients over loopback.
 
 mod json_gateway;
+mod long_work;
 mod overload;
 mod reserve;
 mod running;

@@ -145,16 +145,52 @@ async fn every_kind_of_list_is_refused_while_the_budget_is_taken() {
     let ranges = ranges
         .map(async |range| refused(kv.clone().range(timed(range)).await, tonic::Code::Unknown, REFUSED));
     let (mut txn_client, header) = (kv.clone(), format!("Grpc-Timeout: {}S\r\n", TIMEOUT.as_secs()));
-    let (_, of_txn, of_stream, (_, of_json)) = tokio::join!(
+    let (_, of_txn, (_, of_json)) = tokio::join!(
         futures_util::future::join_all(ranges),
         txn_client.txn(timed(txn([Op::RequestRange(all())]))),
-        streamed_keys(kv.clone(), timed(all())),
         post_with(&running, "/v3/kv/range", &header, all_as_json()),
     );
     refused(of_txn, tonic::Code::Unknown, REFUSED);
-    assert_eq!((of_stream.unwrap_err().message(), of_json["message"].as_str()), (REFUSED, Some(REFUSED)));
-    await_metric(&running, "refused_lists_total", |lists| lists == 8).await;
+    assert_eq!(of_json["message"].as_str(), Some(REFUSED));
+    await_metric(&running, "refused_lists_total", |lists| lists == 7).await;
     drop(holder);
+    running.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_stream_that_has_begun_outwaits_a_refused_list() {
+    let (running, mut kv) = filled(1).await;
+    let holder = stalled_list(&running).await;
+    let stream = tokio::spawn(streamed_keys(kv.clone(), all()));
+    await_metric(&running, "waiting_lists", |lists| lists == 1).await;
+    // This list began to wait later, and waits as long as any list may.
+    refused(kv.range(all()).await, tonic::Code::Unknown, REFUSED);
+    drop(holder);
+    assert_eq!(stream.await.unwrap().unwrap(), KEYS);
+    running.end().await;
+}
+
+/// Compat: etcd 3.7.5 fixed this case, which older releases can take for "all keys from here on".
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_range_end_that_is_present_but_empty_means_one_key() {
+    let (running, _) = filled(1).await;
+    let field = |tag: u8, bytes: &[u8]| [&[tag << 3 | 2, bytes.len() as u8], bytes].concat();
+    let call = async |method: &str, payload: Vec<u8>| {
+        let body = [&[0, 0, 0, 0, payload.len() as u8], &payload[..]].concat();
+        let response = unread(&running, &format!("/etcdserverpb.KV/{method}"), GRPC, body).await;
+        response.collect().await.unwrap().to_bytes().slice(5..)
+    };
+    let one_key = [field(1, b"k0000"), field(2, b"")].concat();
+    assert_eq!(RangeResponse::decode(call("Range", one_key.clone()).await).unwrap().count, 1);
+    // Only the first keys were created at revision 2. The last three bytes are the empty field 64.
+    let compare = [&[0x10, 1][..], &field(3, b"k0000"), &[0x28, 2], &[0x82, 0x04, 0]].concat();
+    let txn = [field(1, &compare), field(2, &field(1, &one_key))].concat();
+    let response = TxnResponse::decode(call("Txn", txn).await).unwrap();
+    assert!(matches!(
+        response.responses[0].response,
+        Some(response_op::Response::ResponseRange(RangeResponse { count: 1, .. }))
+    ));
+    assert_eq!(DeleteRangeResponse::decode(call("DeleteRange", one_key).await).unwrap().deleted, 1);
     running.end().await;
 }
 

@@ -19,7 +19,7 @@ use super::watcher::{
 use crate::{Change, MvccError, Revision};
 
 /// Number of watchers that closing a stream removes per acquisition of the hub lock.
-const CLOSE_BATCH_LEN: usize = 256;
+pub(super) const CLOSE_BATCH_LEN: usize = 256;
 
 /// Limits on the hub's memory. Events that do not fit are later read from history, so none is lost and
 /// publishing never waits.
@@ -244,6 +244,12 @@ impl Hub {
         core.streams[index as usize] = Some(StreamEntry { shared: Arc::clone(&shared), hits: Vec::new() });
         self.shared.counts.streams.add(1);
         Stream::new(Arc::clone(&self.shared), shared)
+    }
+
+    /// Returns whether opening, changing or closing a stream would block now, usually because of a publish.
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        self.shared.core.is_locked()
     }
 
     /// Returns the last published revision.

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use parking_lot::Mutex;
 
 use super::event::EventBatch;
-use super::hub::Shared;
+use super::hub::{CLOSE_BATCH_LEN, Shared};
 use super::queue::Queue;
 use super::watcher::{CreateError, Created, WatchId, WatchSpec};
 use crate::Revision;
@@ -106,6 +106,13 @@ impl Stream {
     #[must_use]
     pub fn has_answers(&self) -> bool {
         self.shared.queue.lock().control_len() > 0
+    }
+
+    /// Returns whether dropping the stream now may take long, because the hub is busy or the stream has many
+    /// watchers.
+    #[must_use]
+    pub fn is_slow_to_close(&self) -> bool {
+        self.hub.core.is_locked() || self.shared.queue.lock().watchers().nth(CLOSE_BATCH_LEN).is_some()
     }
 
     /// Polls for the next output. The waker is woken when output becomes ready, at most once per publish.

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use lease::LeaseId;
 use proto::etcdserverpb::TxnRequest;
 use raft::Index;
+use tokio::task::consume_budget;
 use tokio::time::timeout;
 
 use crate::error::Error;
@@ -125,10 +126,9 @@ impl Server {
             return Ok(());
         }
         for lease in leases {
-            // The keys are copied so that the apply stage does not wait for the lessor during the check.
-            let keys: Vec<Bytes> =
-                self.shared.lessor.with_lock(|lessor| lessor.keys(*lease).cloned().collect()).await;
-            permission::permit_keys(&auth, &self.caller, access, &keys)?;
+            let permit = |keys: Vec<Bytes>| Ok(permission::permit_keys(&auth, &self.caller, access, &keys)?);
+            self.visit_leased_keys(*lease, permit).await?;
+            consume_budget().await;
         }
         Ok(())
     }

@@ -63,6 +63,8 @@ impl Server {
         let log = self.slow_disk(&shared.log_syncs, &shared.config.wal_dir());
         let database = self.slow_disk(&shared.database_syncs, &shared.config.snap_dir());
         conditions.replace(ConditionKind::SlowDisk, log.into_iter().chain(database));
+        let pins = shared.file.pins.diagnose(shared.clock.elapsed(), shared.file.size().unsigned_abs());
+        conditions.replace(ConditionKind::PinnedFile, pins);
         conditions.tick();
     }
 

@@ -13,11 +13,13 @@ use proto::etcdserverpb::{
     LeaseCheckpoint, LeaseCheckpointRequest, LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::error::Error;
 use crate::network::AskError;
 use crate::requests::server::Server;
+use crate::state::offload::{INLINE_ITEMS_MAX, offload_if};
 use crate::state::read_waiters::Until;
 
 /// Retry interval of a keep-alive that waits for an expired lease to be revoked, or for the lessor to be
@@ -200,7 +202,14 @@ impl Server {
         let request = Bytes::from(request.encode_to_vec());
         let asked = |url: &str, limit| self.shared.network.ask_lease_times(url, request.clone(), limit);
         let answer = match self.ask_leader(leader, deadline, asked).await {
-            Ok(answer) => LeaseTimeToLiveResponse::decode(answer).map_err(|error| error.to_string()),
+            Ok(answer) => {
+                // A key takes three bytes or more.
+                let is_long = answer.len() > 3 * INLINE_ITEMS_MAX;
+                match offload_if(is_long, || LeaseTimeToLiveResponse::decode(answer)).await {
+                    Ok(decoded) => decoded.map_err(|error| error.to_string()),
+                    Err(error) => return Some(Err(error)),
+                }
+            }
             Err(AskError::Refused { status: STATUS_NOT_FOUND, .. }) => {
                 return (self.is_gone(id).await == Ok(true)).then_some(Ok(None));
             }
@@ -229,17 +238,45 @@ impl Server {
             if !lessor.is_primary() {
                 return Err(Error::NotPrimaryLessor);
             }
-            let Some(times) = lessor.time_to_live(id, self.shared.clock.now()) else { return Ok(None) };
-            let keys = match keys {
-                LeaseKeys::Listed => lessor.keys(id).cloned().collect(),
-                LeaseKeys::Omitted => Vec::new(),
-            };
-            let (remaining_secs, granted_secs) = (times.remaining_secs, times.granted_secs);
-            Ok(Some(LeaseTimes { remaining_secs, granted_secs, keys }))
+            Ok(lessor.time_to_live(id, self.shared.clock.now()))
         };
-        match self.shared.lessor.with_lock(times).await? {
-            None if !self.is_gone(id).await? => self.shared.lessor.with_lock(times).await,
-            found => Ok(found),
+        let found = match self.shared.lessor.with_lock(times).await? {
+            None if !self.is_gone(id).await? => self.shared.lessor.with_lock(times).await?,
+            found => found,
+        };
+        let Some(found) = found else { return Ok(None) };
+        let (remaining_secs, granted_secs) = (found.remaining_secs, found.granted_secs);
+        let mut times = LeaseTimes { remaining_secs, granted_secs, keys: Vec::new() };
+        let list = |slice| {
+            times.keys.extend(slice);
+            Ok(())
+        };
+        let is_revoked = keys == LeaseKeys::Listed && !self.visit_leased_keys(id, list).await?;
+        Ok((!is_revoked).then_some(times))
+    }
+
+    /// Passes a lease's keys to `visit` in sorted slices. Between slices, the lessor is unlocked and other tasks
+    /// run, so a key that is attached or detached meanwhile may or may not be visited.
+    ///
+    /// Returns `false` if the lease does not exist, or is revoked before the last slice.
+    pub(crate) async fn visit_leased_keys(
+        &self,
+        id: LeaseId,
+        mut visit: impl FnMut(Vec<Bytes>) -> Result<(), Error>,
+    ) -> Result<bool, Error> {
+        let mut after = None;
+        loop {
+            let copy = |lessor: &mut Lessor| {
+                let keys = lessor.keys_after(id, after.as_ref()).take(INLINE_ITEMS_MAX);
+                lessor.contains(id).then(|| keys.cloned().collect::<Vec<_>>())
+            };
+            let Some(slice) = self.shared.lessor.with_lock(copy).await else { return Ok(false) };
+            after = slice.get(INLINE_ITEMS_MAX - 1).cloned();
+            visit(slice)?;
+            if after.is_none() {
+                return Ok(true);
+            }
+            yield_now().await;
         }
     }
 
@@ -292,6 +329,15 @@ impl Server {
 
     /// Returns the leases known to this member, earliest expiry first.
     pub async fn leases(&self) -> Vec<LeaseId> {
-        self.shared.lessor.with_lock(|lessor| lessor.leases(self.shared.clock.now())).await
+        let shared = self.shared.clone();
+        let list = move |lessor: &mut Lessor| lessor.leases(shared.clock.now());
+        if self.shared.lessor.with_lock(|lessor| lessor.len()).await > INLINE_ITEMS_MAX {
+            let (shared, list) = (self.shared.clone(), list.clone());
+            // This fails only while the runtime shuts down.
+            if let Ok(leases) = offload_if(true, move || list(&mut shared.lessor.lock())).await {
+                return leases;
+            }
+        }
+        self.shared.lessor.with_lock(list).await
     }
 }

@@ -33,13 +33,14 @@ pub enum ConditionKind {
     ClusterOfOne,
     Certificate,
     SlowDisk,
+    PinnedFile,
     PeerUnreachable,
     PeerClockDrift,
     ForeignPeers,
 }
 
 impl ConditionKind {
-    const ALL: [ConditionKind; 10] = [
+    const ALL: [ConditionKind; 11] = [
         ConditionKind::NoLeader,
         ConditionKind::ReadOnly,
         ConditionKind::LowDisk,
@@ -47,6 +48,7 @@ impl ConditionKind {
         ConditionKind::ClusterOfOne,
         ConditionKind::Certificate,
         ConditionKind::SlowDisk,
+        ConditionKind::PinnedFile,
         ConditionKind::PeerUnreachable,
         ConditionKind::PeerClockDrift,
         ConditionKind::ForeignPeers,

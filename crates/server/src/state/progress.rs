@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use membership::MemberId;
 use raft::{Index, Term};
 
+use crate::state::pins::FilePins;
+
 /// Written by the raft and apply stages. Each field is read separately, so several reads do not form a
 /// consistent snapshot.
 #[derive(Default)]
@@ -100,6 +102,7 @@ pub struct FileProgress {
     /// Bytes of applied entries that the file does not hold yet.
     unfolded_bytes: AtomicU64,
     defragmenting: AtomicBool,
+    pub pins: FilePins,
 }
 
 impl FileProgress {

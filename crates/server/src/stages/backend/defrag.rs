@@ -238,6 +238,7 @@ impl BackendStage {
             self.disk.sync_dir(dir).map_err(|error| io_error("sync the snap directory", error))?;
         }
         warn_of_small_mapping(&db, &self.shared.config);
+        self.shared.file.pins.note_replaced(self.db.stats().size_bytes());
         self.db = db;
         self.upkeep.note_new_file();
         self.rebase_views()

@@ -65,6 +65,7 @@ impl BackendStage {
         match self.replace_file(index) {
             Ok(db) => {
                 warn_of_small_mapping(&db, &self.shared.config);
+                self.shared.file.pins.note_replaced(self.db.stats().size_bytes());
                 self.db = db;
                 self.note_sizes();
                 self.read_installed(done);

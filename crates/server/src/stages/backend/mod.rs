@@ -433,6 +433,7 @@ impl BackendStage {
         let stats = self.db.stats();
         let (size, in_use) = (stats.size_bytes() as i64, stats.in_use_bytes() as i64);
         self.shared.file.set(size, in_use, stats.open_readers as i64);
+        self.shared.file.pins.set_pending_bytes(stats.in_use_bytes() - stats.live_bytes());
         self.shared.space.set_file_bytes(stats.live_bytes());
         let metrics = &self.shared.metrics.mvcc;
         metrics.db_total_size.set(size);
