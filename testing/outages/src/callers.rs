@@ -52,10 +52,10 @@ fn txn_range_compare(site: &Site) -> Outcome<Service> {
         write(&a, "kv/txn", &json!({ "success": (0..128).map(put).collect::<Vec<_>>() }))?;
     }
     let compare = json!({ "key": "keys", "range_end": "keyt", "target": "VALUE", "value": "AAAA" });
-    let txn = json!({ "compare": vec![compare; 128] });
     let count = thread::available_parallelism()?.get() + 1;
-    // On a busy machine the txns may end before the get is sent, so one success is enough.
-    for _ in 0..20 {
+    // The txns may end before the get is sent, so one success is enough. They grow until then.
+    for round in 0..20 {
+        let txn = json!({ "compare": vec![&compare; 4 << round.min(5)] });
         let (is_served, responses) = thread::scope(|scope| {
             let txns: Vec<_> = (0..count).map(|_| scope.spawn(|| post(&a, "kv/txn", &txn))).collect();
             let is_served = serves_beside_txns(&a, count, || txns.iter().any(|txn| txn.is_finished()));

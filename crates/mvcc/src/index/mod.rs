@@ -67,7 +67,7 @@ impl KeyIndex {
         self.walk_range(range, None, visit);
     }
 
-    /// Works like [`KeyIndex::walk`], but skips the subtrees whose keys were all deleted by revision `at`. A walk
+    /// Works like [`KeyIndex::walk`], but skips each subtree with only keys deleted by revision `at`. A walk
     /// at the latest revision therefore costs at most one leaf per live key.
     pub fn walk_live<'a>(
         &'a self,

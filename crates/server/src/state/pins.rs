@@ -14,7 +14,7 @@ use crate::state::size::size;
 
 /// A pin is reported once its client has read nothing for this long.
 const STALL_TIME: Duration = Duration::from_secs(30);
-/// A pin whose client still reads is reported once it is [`STALL_TIME`] old and keeps this many bytes.
+/// While its client still reads, a pin is reported once it is [`STALL_TIME`] old and keeps this many bytes.
 const KEPT_BYTES_MAX: u64 = 64 << 20;
 
 /// All open pins of a member.
