@@ -31,7 +31,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Returns a machine whose paths are not known.
+    /// Returns a machine with unknown paths.
     pub fn remote(name: &str, peer_urls: &str) -> Machine {
         let files = "its data directory and any --wal-dir".to_owned();
         Machine { name: name.to_owned(), peer_urls: peer_urls.to_owned(), files }

@@ -1,4 +1,4 @@
-//! Members that lose their data directory, and restored members whose old peers still run.
+//! Members that lose their data directory, and restored members beside their old peers.
 
 use std::fs;
 

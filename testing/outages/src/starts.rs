@@ -52,7 +52,7 @@ fn lost_disk(site: &Site, state: &str, cause: &str) -> Outcome {
         }
     }
     c.exits(&[cause, "fatal"])?;
-    // The member remembers the loss, even while no peer can tell it.
+    // The member remembers the loss, even while no peer can be asked.
     a.kill();
     b.kill();
     c.start()?;

@@ -1,6 +1,6 @@
 //! Examines strangers: callers that have this member's cluster id, but are not in its member list.
 //!
-//! Ids derive from the flags. So a member whose flags list only itself founds a cluster with the old id after it loses
+//! Ids derive from the flags. So a member with only itself in its flags founds a cluster with the old id after it loses
 //! its directory, and a restore with those flags does the same. In both cases the old peers keep calling.
 
 use std::time::Duration;

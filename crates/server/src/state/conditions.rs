@@ -156,7 +156,7 @@ pub struct Conditions {
     failures: FailuresExplained,
 }
 
-/// Tells whether a condition explains failed and slow requests. It takes no lock, so the logger may ask it while a
+/// Shows whether a condition explains failed and slow requests. It takes no lock, so the logger may ask it while a
 /// condition is being logged.
 #[derive(Clone, Debug, Default)]
 pub struct FailuresExplained(Arc<AtomicBool>);

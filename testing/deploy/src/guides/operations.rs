@@ -55,7 +55,7 @@ fn damage(master: &Host) -> Result<(), String> {
     master.fails("systemctl start etcd", "failed")
 }
 
-/// Runs the commands in the damaged member's last fatal line, which must do what the guide's commands do.
+/// Runs the commands in the damaged member's last fatal line, which must have the effect of the guide's commands.
 fn replace_as_printed(damaged: &Host, healthy: &Host) -> Result<(), String> {
     let read_help = r#"journalctl -o cat -u etcd | grep '"level":"fatal"' | tail -n 1 | jq -r .help"#;
     damaged.wait_for(read_help)?;
