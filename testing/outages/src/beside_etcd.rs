@@ -6,7 +6,7 @@ use support::failure::{During, Outcome, fail};
 
 use crate::Site;
 
-/// What clients got in a situation. The variants are ordered from the worst to the best.
+/// The service that clients got in a situation. The variants are ordered from the worst to the best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Service {
     /// An answer was wrong, or data was destroyed.

@@ -219,7 +219,7 @@ mod tests {
         assert_eq!([locate("/database"), locate("/data/tmp/x")], [None, None]);
     }
 
-    /// Parses a pod whose container has `fields`. `spec` holds further fields of the pod.
+    /// Parses a pod with `fields` in its container. `spec` holds further fields of the pod.
     fn pod(fields: &str, spec: &str) -> Launch {
         let source = format!("spec: {{containers: [{{name: etcd, image: old, {fields}}}], {spec}}}");
         parse(Path::new("pod"), &source).unwrap()
