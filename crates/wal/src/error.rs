@@ -56,6 +56,20 @@ pub enum Damage {
     UnknownType(i64),
     /// The checksum matches, but the data does not decode as the record's type.
     Content(&'static str),
+    /// The readable records end here, but the log was once synced beyond this point.
+    Hole(Evidence),
+}
+
+/// The reason why a hole in the log cannot be a torn write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Evidence {
+    LaterSegment,
+    /// The later records come from more than one write.
+    LaterWrites,
+    /// A later record of the cluster's only voter commits this entry.
+    Committed(Index),
+    /// The database file has applied this entry.
+    Applied(Index),
 }
 
 impl Error {
@@ -116,6 +130,15 @@ impl fmt::Display for Damage {
             }
             Damage::UnknownType(kind) => write!(f, "unexpected block type {kind}"),
             Damage::Content(what) => write!(f, "not a valid {what}"),
+            Damage::Hole(evidence) => {
+                f.write_str("the records end here, but this is no torn write: ")?;
+                match evidence {
+                    Evidence::LaterSegment => f.write_str("another segment follows"),
+                    Evidence::LaterWrites => f.write_str("records of later writes follow"),
+                    Evidence::Committed(index) => write!(f, "a later record commits entry {index}"),
+                    Evidence::Applied(index) => write!(f, "the database file has applied entry {index}"),
+                }
+            }
         }
     }
 }

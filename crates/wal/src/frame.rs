@@ -6,8 +6,6 @@
 //! The low 56 bits of the field are the record's length; with padding, the top byte is `0x80 | padding`.
 //! As frames are aligned to 8, no length field ever straddles two sectors: it is written whole or not at all.
 
-use crate::error::Damage;
-
 pub(crate) const FRAME_ALIGN: usize = 8;
 pub(crate) const LENGTH_BYTES: usize = 8;
 
@@ -21,19 +19,11 @@ pub(crate) fn length_field(record_bytes: usize) -> (u64, usize) {
     (record_bytes as u64 | flag, pad)
 }
 
-/// Decodes a length field into record size and padding. The caller handles 0, which ends a segment.
-pub(crate) fn read_length_field(field: u64) -> Result<(u64, u64), Damage> {
+/// Decodes a length field into record size and padding. The padding follows from the size, so damage to the top
+/// byte is harmless. The caller handles 0, which ends a segment.
+pub(crate) fn read_length_field(field: u64) -> (u64, u64) {
     let record_bytes = field & !(0xff << 56);
-    let pad = match (field >> 56) as u8 {
-        0 => 0,
-        flag @ 0x81..=0x87 => u64::from(flag & 0x7),
-        _ => return Err(Damage::Length { field }),
-    };
-    // Compat: etcd's reader does not require alignment, but its writer always aligns.
-    if record_bytes == 0 || !(record_bytes + pad).is_multiple_of(FRAME_ALIGN as u64) {
-        return Err(Damage::Length { field });
-    }
-    Ok((record_bytes, pad))
+    (record_bytes, record_bytes.next_multiple_of(FRAME_ALIGN as u64) - record_bytes)
 }
 
 /// Splits `bytes` at sector boundaries and returns whether any part is all zeros, the sign of an unwritten
@@ -62,19 +52,10 @@ mod tests {
         for record_bytes in 1..100_usize {
             let (field, pad) = length_field(record_bytes);
             assert_eq!((record_bytes + pad) % FRAME_ALIGN, 0);
-            assert_eq!(read_length_field(field).unwrap(), (record_bytes as u64, pad as u64));
+            assert_eq!(read_length_field(field), (record_bytes as u64, pad as u64));
         }
         assert_eq!(length_field(8), (8, 0));
         assert_eq!(length_field(5), (0x8300_0000_0000_0005, 3));
-    }
-
-    #[test]
-    fn invalid_length_fields_are_rejected() {
-        for field in
-            [0x8000_0000_0000_0008, 0x0100_0000_0000_0008, 0x8300_0000_0000_0006, 7, 0x8800_0000_0000_0000]
-        {
-            assert_eq!(read_length_field(field), Err(Damage::Length { field }), "{field:#x}");
-        }
     }
 
     #[test]

@@ -11,11 +11,13 @@
 //! - **Writing**: [`Wal::append`] only encodes. [`Wal::sync`] makes all appended records durable with one
 //!   write and one flush. After any error the log refuses further use: the state on disk is unknown, so the
 //!   member must stop and recover.
+//! - **End of a segment**: a zero length field ends the segment. Normally only zeros follow.
 //! - **Torn tail**: a power cut may interrupt a write. A record of the last segment is torn if it extends
 //!   past the end of the file. It is also torn if it is invalid and either one of its 512-byte sectors is
-//!   zero, or the file is zero from its last bytes on. [`Wal::open`] saves a copy (`.broken`) and truncates
-//!   the segment. Any other damage is [`Error::Corrupt`], and nothing is changed on disk.
-//! - **End of a segment**: only zeros follow the last record, and a zero length field ends the segment.
+//!   zero, or the file is zero from its last bytes on. Any other damage is [`Error::Corrupt`].
+//! - **Recovery** has two steps. [`Recovery::begin`] only reads. It describes the bytes after the last readable
+//!   record ([`Repair`]), so that the caller can tell a torn write from a damaged sector. [`Recovery::finish`] saves
+//!   those bytes in a `.broken` file and cuts them off.
 //!
 //! This crate has no threads and no clock, and does not interpret entries or metadata. The caller decides
 //! when to sync, snapshot and purge.
@@ -30,17 +32,19 @@ mod probe;
 mod purge;
 mod read;
 mod record;
+mod remainder;
 mod segment_reader;
 pub mod snap;
 mod wal;
 
 pub use directory::check_vacant;
-pub use error::{Damage, Error};
+pub use error::{Damage, Error, Evidence};
 pub use name::SegmentName;
-pub use open::{Recovered, Repair};
+pub use open::{Recovered, Recovery, Repair};
 pub use prepare::Preparation;
 pub use probe::{Presence, discard_unborn, probe, sync_and_drop_cache};
 pub use purge::purge;
 pub use read::{ReadLog, read, valid_snapshots};
 pub use record::SnapshotRecord;
+pub use remainder::LaterRecords;
 pub use wal::{Options, Wal};

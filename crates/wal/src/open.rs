@@ -1,7 +1,6 @@
 //! Opens an existing log: replays it, repairs a torn tail and prepares it for appending.
 
 use std::collections::VecDeque;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,12 +11,13 @@ use raft::{Entry, EntryId, HardState};
 use crate::directory::remove_unfinished;
 use crate::error::{Context, Error};
 use crate::name::{SegmentName, segments_from};
-use crate::read::Replay;
+use crate::read::{OpenSegment, Replay};
 use crate::record::{Encoder, SnapshotRecord};
+use crate::remainder::{self, LaterRecords};
 use crate::wal::{Opened, Options, Wal, lock};
 
-/// How much is copied or zeroed at a time.
-const CHUNK_BYTES: usize = 128 << 10;
+/// So many copies of cut bytes are kept in the log's directory. The oldest are removed.
+const COPIES_MAX: usize = 5;
 
 /// The content of the log after the snapshot it was opened from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,28 +32,48 @@ pub struct Recovered {
     pub repair: Option<Repair>,
 }
 
-/// A torn record was cut off the end of the last segment.
+/// The bytes after the last readable record, which recovery cuts off the last segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Repair {
     pub segment: PathBuf,
-    /// The segment ends here now.
+    /// The end of the last readable record.
     pub offset: u64,
-    /// Path of a copy of the unrepaired segment, without trailing zeros. `None` if the disk was full.
-    pub copy: Option<PathBuf>,
+    pub size_bytes: u64,
+    pub later: LaterRecords,
+}
+
+/// A log that has been read and locked, but not changed.
+pub struct Recovery {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    options: Options,
+    opened: Opened,
+    has_header: bool,
+    /// The bytes to cut off, without the zeros that follow them.
+    remainder: Bytes,
 }
 
 impl Wal {
-    /// Opens the log for appending and replays it from the snapshot `from`; (0, 0) replays all of it.
-    ///
-    /// Locks every segment read, truncates a torn tail, zeroes the space after the last record and removes
-    /// unfinished segments. The recovered log is durable when this returns. On errors other than
-    /// [`Error::Io`], nothing has been changed.
+    /// Runs both steps of a [`Recovery`], whatever it cuts off.
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
         from: EntryId,
         options: Options,
     ) -> Result<(Wal, Recovered), Error> {
+        let (recovery, recovered) = Recovery::begin(disk, dir, from, options)?;
+        Ok((recovery.finish()?.0, recovered))
+    }
+}
+
+impl Recovery {
+    /// Replays the log from the snapshot `from`; (0, 0) replays all of it. Locks every segment read.
+    pub fn begin(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        from: EntryId,
+        options: Options,
+    ) -> Result<(Recovery, Recovered), Error> {
         let mut held = VecDeque::new();
         for name in segments_from(&*disk, dir, from.index)? {
             let path = name.path_in(dir);
@@ -62,41 +82,99 @@ impl Wal {
             held.push_back((name, file));
         }
         // Sync after locking, when no other process can write any more.
-        let (last, file) = held.back().expect("at least one segment was selected");
-        file.len().and_then(|len| file.sync_and_drop_cache(len)).context("sync", &last.path_in(dir))?;
+        let (last, file) = last_of(&held);
+        let segment = last.path_in(dir);
+        file.len().and_then(|len| file.sync_and_drop_cache(len)).context("sync", &segment)?;
         let first = held[0].0;
         let replay = Replay::run(dir, held.make_contiguous(), from)?;
         let tail = replay.tail;
         let (metadata, hard_state, snapshot, entries) = replay.finish(dir, first)?;
 
-        remove_unfinished(&*disk, dir)?;
-        let (name, file) = held.back().expect("at least one segment was selected").clone();
-        let path = name.path_in(dir);
-        let repair = if tail.is_torn {
-            let copy = keep_copy(&*disk, dir, name, &*file)?;
-            file.set_len(tail.offset).context("shorten", &path)?;
-            Some(Repair { segment: path.clone(), offset: tail.offset, copy })
-        } else {
-            zero_from(&*file, &path, tail.offset)?;
-            None
-        };
-        file.allocate(options.segment_bytes).context("allocate", &path)?;
+        let last_index = snapshot.index.plus(entries.len() as u64);
+        let remainder = remainder::read(&*file, &segment, tail.offset)?;
+        let repair = (!remainder.is_empty()).then(|| Repair {
+            segment,
+            offset: tail.offset,
+            size_bytes: remainder.len() as u64,
+            later: remainder::later_records(&remainder, hard_state.commit, last_index),
+        });
+        let (offset, crc, has_header) = (tail.offset, tail.crc, tail.has_header);
+        let opened = Opened { metadata: metadata.clone(), hard_state, last_index, held, offset, crc };
+        let recovery = Recovery { disk, dir: dir.to_path_buf(), options, opened, has_header, remainder };
+        Ok((recovery, Recovered { metadata, hard_state, snapshot, entries, repair }))
+    }
+
+    /// Cuts off the bytes after the last record and removes unfinished segments. The recovered log is durable when
+    /// this returns.
+    ///
+    /// Also returns the path of the copy of the cut bytes: `None` if there were none, or if the disk is full.
+    pub fn finish(self) -> Result<(Wal, Option<PathBuf>), Error> {
+        remove_unfinished(&*self.disk, &self.dir)?;
+        let (name, file) = last_of(&self.opened.held);
+        let path = name.path_in(&self.dir);
+        let mut copy = None;
+        if !self.remainder.is_empty() {
+            copy = self.keep_copy(name)?;
+            if copy.is_none() {
+                // Release the segment's unused space, and try again.
+                file.set_len(self.opened.offset + self.remainder.len() as u64).context("shorten", &path)?;
+                copy = self.keep_copy(name)?;
+            }
+            // Stale bytes must not end up following a new record.
+            file.set_len(self.opened.offset).context("shorten", &path)?;
+        }
+        match file.allocate(self.options.segment_bytes) {
+            // The segment can also grow write by write.
+            Err(error) if disk::is_full(&error) => {}
+            allocated => allocated.context("allocate", &path)?,
+        }
         file.sync_data().context("sync", &path)?;
 
-        let mut opened = Opened {
-            metadata: metadata.clone(),
-            hard_state,
-            last_index: snapshot.index.plus(entries.len() as u64),
-            held,
-            offset: tail.offset,
-            crc: tail.crc,
-        };
-        if !tail.has_header {
-            (opened.offset, opened.crc) = write_header(&path, &*file, tail.crc, &metadata, &hard_state)?;
+        let mut opened = self.opened;
+        if !self.has_header {
+            (opened.offset, opened.crc) =
+                write_header(&path, &*file, opened.crc, &opened.metadata, &opened.hard_state)?;
         }
-        let wal = Wal::new(disk, dir, options, opened);
-        Ok((wal, Recovered { metadata, hard_state, snapshot, entries, repair }))
+        Ok((Wal::new(self.disk, &self.dir, self.options, opened), copy))
     }
+
+    /// Durably saves the remainder as `<segment>.<offset>.<number>.broken`, a name that etcd ignores. Returns `None`
+    /// if the disk is full, which must not prevent a start.
+    fn keep_copy(&self, segment: SegmentName) -> Result<Option<PathBuf>, Error> {
+        let (disk, dir) = (&*self.disk, &self.dir);
+        let names = disk.list(dir).context("list", dir)?;
+        let mut older: Vec<_> = names.iter().filter_map(|name| Some((copy_number(name)?, name))).collect();
+        older.sort_unstable();
+        let number = older.last().map_or(1, |(number, _)| number.saturating_add(1));
+        let path = dir.join(format!("{segment}.{}.{number}.broken", self.opened.offset));
+        let saved = disk.open(&path, OpenMode::Create).and_then(|copy| {
+            copy.write_at(&self.remainder, 0)?;
+            copy.sync_data()?;
+            disk.sync_dir(dir)
+        });
+        if saved.as_ref().is_err_and(disk::is_full) {
+            // The file may not have been created.
+            disk.remove_file(&path).ok();
+            return Ok(None);
+        }
+        saved.context("write", &path)?;
+        for (_, name) in older.iter().rev().skip(COPIES_MAX - 1) {
+            let path = dir.join(name);
+            disk.remove_file(&path).context("remove", &path)?;
+        }
+        Ok(Some(path))
+    }
+}
+
+fn last_of(segments: &VecDeque<OpenSegment>) -> OpenSegment {
+    segments.back().expect("at least one segment was selected").clone()
+}
+
+/// Returns the number in the name of one of our copies. etcd's `<segment>.broken` has none.
+fn copy_number(name: &Path) -> Option<u64> {
+    let (rest, number) = name.to_str()?.strip_suffix(".broken")?.rsplit_once('.')?;
+    let (segment, offset) = rest.rsplit_once('.')?;
+    SegmentName::parse(Path::new(segment)).and(offset.parse::<u64>().ok()).and(number.parse().ok())
 }
 
 /// Writes the header of a last segment that lacks one. Our own writer never leaves such a segment.
@@ -116,57 +194,4 @@ fn write_header(
     file.write_at(encoder.bytes(), 0).context("write", path)?;
     file.sync_data().context("sync", path)?;
     Ok((encoder.bytes().len() as u64, encoder.crc()))
-}
-
-/// Durably copies the segment to `<name>.broken`, replacing an older copy. Returns `None` if the disk is
-/// full: the copy is only for diagnosis and must not prevent a start.
-fn keep_copy(
-    disk: &dyn Disk,
-    dir: &Path,
-    name: SegmentName,
-    file: &dyn File,
-) -> Result<Option<PathBuf>, Error> {
-    let path = dir.join(format!("{name}.broken"));
-    match copy_used(disk, &path, file) {
-        Ok(()) => disk.sync_dir(dir).context("sync", dir).map(|()| Some(path)),
-        Err(error) if disk::is_full(&error) => {
-            disk.remove_file(&path).context("remove", &path)?;
-            Ok(None)
-        }
-        Err(error) => Err(error).context("copy to", &path),
-    }
-}
-
-fn copy_used(disk: &dyn Disk, path: &Path, file: &dyn File) -> io::Result<()> {
-    let copy = disk.open(path, OpenMode::Create)?;
-    copy.set_len(0)?;
-    let mut chunk = vec![0; CHUNK_BYTES];
-    let mut offset = 0;
-    loop {
-        let read = file.read_at(&mut chunk, offset)?;
-        if read == 0 {
-            return copy.sync_data();
-        }
-        if let Some(last) = chunk[..read].iter().rposition(|&byte| byte != 0) {
-            copy.write_at(&chunk[..=last], offset)?;
-        }
-        offset += read as u64;
-    }
-}
-
-/// Zeroes the file from `start` on, skipping chunks that are already zero. A torn write may have left bytes
-/// after the zero length field, and they must not end up following a new record.
-fn zero_from(file: &dyn File, path: &Path, start: u64) -> Result<(), Error> {
-    let mut chunk = vec![0; CHUNK_BYTES];
-    let mut offset = start;
-    loop {
-        let read = file.read_at(&mut chunk, offset).context("read", path)?;
-        if read == 0 {
-            return Ok(());
-        }
-        if let Some(first) = chunk[..read].iter().position(|&byte| byte != 0) {
-            file.write_at(&vec![0; read - first], offset + first as u64).context("write", path)?;
-        }
-        offset += read as u64;
-    }
 }

@@ -8,7 +8,7 @@
 //!    least 1, and the write that carries the first term ends with a state record. Entries alone do not
 //!    count.
 //! 2. It has no snapshot record above index 0, which would mean that a leader's snapshot was installed.
-//! 3. It consists of the first segment alone, without copies from a repair (`.wal.broken`).
+//! 3. It consists of the first segment alone, without copies from a repair (`.broken`).
 //! 4. Damage cannot hide records that were once durable: the readable part ends cleanly or torn, not corrupt,
 //!    and all non-zero bytes after it fit into one first write ([`FIRST_WRITE_BYTES_MAX`]).
 //!

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use disk::{Disk, File, OpenMode};
 use raft::{Entry, EntryId, HardState, Index, Term, codec};
 
-use crate::error::{Context, Damage, Error};
+use crate::error::{Context, Damage, Error, Evidence};
 use crate::name::{SegmentName, check_sequence, segments, segments_from};
 use crate::record::{RecordKind, SnapshotRecord};
 use crate::segment_reader::{Chain, Position, SegmentReader, Step};
@@ -98,12 +98,20 @@ pub(crate) fn for_each_record(
 ) -> Result<Tail, Error> {
     let mut chain = Chain::default();
     let mut tail = Tail::default();
+    let mut previous: Option<SegmentReader> = None;
     for (number, (name, file)) in files.iter().enumerate() {
         let position = if number + 1 == files.len() { Position::Last } else { Position::Inner };
         let mut reader = SegmentReader::new(file.clone(), name.path_in(dir), position)?;
         tail = Tail::default();
         loop {
-            match reader.next(&mut chain)? {
+            let step = reader.next(&mut chain);
+            // The chain also breaks here if zeros ended the previous segment too early.
+            if let (Err(Error::Corrupt { offset: 0, .. }), Some(previous)) = (&step, &previous)
+                && previous.has_remainder()?
+            {
+                return Err(previous.corrupt(Damage::Hole(Evidence::LaterSegment)));
+            }
+            match step? {
                 Step::Record(record) => {
                     tail.has_header |= record.kind == RecordKind::Metadata;
                     visit(&reader, number, record.kind, record.data)?;
@@ -117,6 +125,7 @@ pub(crate) fn for_each_record(
         }
         tail.offset = reader.offset();
         tail.crc = chain.crc();
+        previous = Some(reader);
     }
     Ok(tail)
 }

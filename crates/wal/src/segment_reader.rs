@@ -12,12 +12,10 @@ use proto::walpb;
 use crate::error::{Context, Damage, Error};
 use crate::frame::{LENGTH_BYTES, lost_a_sector, read_length_field};
 use crate::record::{Record, RecordKind};
+use crate::remainder::end_of_data;
 
 /// How much is read at a time. A segment is never held in memory as a whole.
 const WINDOW_BYTES: u64 = 256 * 1024;
-
-/// Read size when scanning for non-zero bytes.
-const ZERO_CHUNK_BYTES: usize = 128 << 10;
 
 /// An invalid record counts as torn if it ends in this many zeros and only zeros follow. Complete records end
 /// in a number or a name instead. Needed because not every file system tears writes at sector boundaries.
@@ -91,14 +89,14 @@ impl SegmentReader {
         if field == 0 {
             return Ok(Step::End);
         }
-        let (record_bytes, pad) = match read_length_field(field) {
-            Ok(lengths) => lengths,
-            // Only zeros follow, so the length field itself was torn.
-            Err(_) if self.log_ends_by(self.offset + LENGTH_BYTES as u64)? => return Ok(Step::Torn),
-            Err(damage) => return Err(self.corrupt(damage)),
-        };
+        let (record_bytes, pad) = read_length_field(field);
+        // Compat: like etcd, this takes foreign bytes for a torn record, because they read as a huge length.
         if record_bytes + pad > left - LENGTH_BYTES as u64 {
             return self.cut_short();
+        }
+        if record_bytes == 0 {
+            let is_last_field = self.log_ends_by(self.offset + LENGTH_BYTES as u64)?;
+            return if is_last_field { Ok(Step::Torn) } else { Err(self.corrupt(Damage::Length { field })) };
         }
         let start = self.offset + LENGTH_BYTES as u64;
         let frame_bytes = (record_bytes + pad) as usize; // fits: no longer than the file that was just read
@@ -124,6 +122,11 @@ impl SegmentReader {
         let kind = RecordKind::from_wire(wire.r#type).map_err(|damage| self.corrupt(damage))?;
         self.offset = start + frame_bytes as u64;
         Ok(Step::Record(Record { kind, data }))
+    }
+
+    /// Returns whether bytes other than zeros follow the last record read.
+    pub(crate) fn has_remainder(&self) -> Result<bool, Error> {
+        Ok(!is_zero_from(&*self.file, &self.path, self.offset)?)
     }
 
     /// Returns a corruption error at the current offset.
@@ -173,16 +176,5 @@ impl SegmentReader {
 }
 
 pub(crate) fn is_zero_from(file: &dyn File, path: &Path, start: u64) -> Result<bool, Error> {
-    let mut chunk = vec![0; ZERO_CHUNK_BYTES];
-    let mut offset = start;
-    loop {
-        let read = file.read_at(&mut chunk, offset).context("read", path)?;
-        if read == 0 {
-            return Ok(true);
-        }
-        if chunk[..read].iter().any(|&byte| byte != 0) {
-            return Ok(false);
-        }
-        offset += read as u64;
-    }
+    Ok(end_of_data(file, path, start)? == start)
 }

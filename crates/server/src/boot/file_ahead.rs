@@ -12,25 +12,29 @@ use bolt::Db;
 use disk::OpenMode;
 use membership::{Cluster, MemberId};
 use raft::{HardState, Term};
-use storage::{SnapFile, v2_store};
-use wal::{SnapshotRecord, Wal};
+use storage::{Applied, SnapFile, v2_store};
+use wal::{Evidence, Repair, SnapshotRecord, Wal};
 
-use super::{BootError, Dir, LogState, Result, io};
+use super::{BootError, Dir, LogState, Result, hole, io};
 use crate::stages::backend::restore;
 
 impl Dir<'_> {
-    /// Makes the WAL continue from the database file if the file is ahead. Fails if that would be unsafe.
-    pub(super) fn continue_from_file(
+    /// Fails if the WAL has lost entries that were once synced. `repair` describes the bytes after its last record.
+    pub(super) fn refuse_lost_entries(
         &self,
-        wal: &mut Wal,
         db: &Db,
-        log: &mut LogState,
+        log: &LogState,
+        repair: Option<&Repair>,
         me: MemberId,
         cluster: &Cluster,
     ) -> Result<()> {
         let tx = db.begin_read();
         let applied = storage::applied(&tx).map_err(|error| self.file_error(error))?;
-        let end = log.last_index();
+        if let Some(repair) = repair.filter(|_| !self.config.force_new_cluster)
+            && let Some(evidence) = hole::evidence(&repair.later, log, me, cluster, applied)
+        {
+            return Err(hole::damage(repair, evidence));
+        }
         if log.reaches(applied) {
             return Ok(());
         }
@@ -38,18 +42,36 @@ impl Dir<'_> {
         // With `--force-new-cluster` no other member relies on the lost entries, and the file is the only
         // data left.
         let will_do = self.config.force_new_cluster || (others_vote && !tx.is_signed());
-        if !will_do || applied.term == Term::ZERO {
-            return Err(BootError::Data(format!(
-                "{} holds the state up to log index {}, but the write-ahead log in {} ends at {end}: it has lost \
+        if will_do && applied.term != Term::ZERO {
+            return Ok(());
+        }
+        Err(match repair {
+            Some(repair) => hole::damage(repair, Evidence::Applied(applied.index)),
+            None => BootError::Data(format!(
+                "{} holds the state up to log index {}, but the write-ahead log in {} ends at {}: it has lost \
                  entries; restore the member from a snapshot or from the other members",
                 self.db_path.display(),
                 applied.index,
-                self.wal_dir.display()
-            )));
+                self.wal_dir.display(),
+                log.last_index()
+            )),
+        })
+    }
+
+    /// Makes the WAL continue from the database file if the file is ahead. Call [`Dir::refuse_lost_entries`] first.
+    pub(super) fn continue_from_file(
+        &self,
+        wal: &mut Wal,
+        applied: Applied,
+        log: &mut LogState,
+        cluster: &Cluster,
+    ) -> Result<()> {
+        if log.reaches(applied) {
+            return Ok(());
         }
         tracing::warn!(
             applied_index = applied.index.0,
-            last_log_index = end.0,
+            last_log_index = log.last_index().0,
             "the write-ahead log ends before the applied index of the database file; continuing from the file"
         );
         // The killed process may have left its last commit in the page cache only.

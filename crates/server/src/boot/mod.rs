@@ -10,6 +10,7 @@
 //! | present, from a snapshot on | older than the snapshot | `<index>.snap.db` replaces it; refused if that is missing |
 //! | present | as new as the snapshot or newer | the log's entries are replayed ([`restart`]) |
 //! | present, too short | ahead of the WAL | treated as a snapshot if etcd wrote it last and others vote, or with `--force-new-cluster`; else refused ([`file_ahead`]) |
+//! | present, with a torn write or a hole | any | cut off once the start is certain; refused if the hole was once synced ([`hole`]) |
 //! | present | any, with `--force-new-cluster` | as above, then all other members are removed ([`restart`]) |
 //!
 //! A directory that is marked as having lost data is refused ([`lost_data`]).
@@ -18,6 +19,9 @@ mod database;
 mod file_ahead;
 #[cfg(test)]
 mod follower_tests;
+mod hole;
+#[cfg(test)]
+mod hole_tests;
 mod join;
 mod lost_data;
 pub mod member;
@@ -34,7 +38,7 @@ use bolt::Db;
 use bytes::Bytes;
 use disk::{Disk, OpenMode};
 use lease::Lessor;
-use membership::{ClusterId, ConfChangeError, Member, MemberId, Version};
+use membership::{Cluster, ClusterId, ConfChangeError, Member, MemberId, Version};
 use mvcc::CompactionPlan;
 use prost::Message;
 use proto::walpb;
@@ -268,12 +272,32 @@ impl Dir<'_> {
         cluster_id: ClusterId,
         log: LogState,
     ) -> Result<Booted> {
+        let restored = self.read_state(&db, None)?;
+        self.assemble_restored(wal, db, member_id, cluster_id, log, restored)
+    }
+
+    /// Reads and checks the whole database file. `corrected` replaces the members that the file lists.
+    fn read_state(&self, db: &Db, corrected: Option<Cluster>) -> Result<Restored> {
         let tx = db.begin_read();
-        let parts = restore::parts(&tx, &self.db_path, self.config).map_err(BootError::Data)?;
+        let mut parts = restore::parts(&tx, &self.db_path, self.config).map_err(BootError::Data)?;
+        if let Some(cluster) = corrected {
+            parts.cluster = cluster;
+        }
+        self.refuse_too_many_learners(parts.cluster.members())?;
         let workers = |limit, work: &mvcc::Work<'_>| disk::on_all_cores("index", limit, &|| work(&mut || ()));
-        let restored = parts.with_keys(tx, &self.db_path, &workers).map_err(BootError::Data)?;
+        parts.with_keys(tx, &self.db_path, &workers).map_err(BootError::Data)
+    }
+
+    fn assemble_restored(
+        &self,
+        wal: Wal,
+        db: Db,
+        member_id: MemberId,
+        cluster_id: ClusterId,
+        log: LogState,
+        restored: Restored,
+    ) -> Result<Booted> {
         let Restored { state, lessor, storage_version, applied, unfinished_compaction } = restored;
-        self.refuse_too_many_learners(state.cluster.members())?;
         tracing::info!(current_rev = state.store.revision().get(), "kvstore restored");
         let conf_state = match state.cluster.members().next() {
             Some(_) => restore::conf_state_of(&state.cluster),

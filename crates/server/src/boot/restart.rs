@@ -7,7 +7,7 @@ use membership::{Attributes, ClusterId, Member, MemberChange, MemberId};
 use prost::Message;
 use proto::walpb;
 use raft::{ConfChange, ConfChangeV2, Entry, EntryId, HardState, Index, Term};
-use wal::{SnapshotRecord, Wal};
+use wal::{Recovery, SnapshotRecord, Wal};
 
 use super::database::FileAge;
 use super::{BootError, Booted, Dir, LogState, Result, io, old_members};
@@ -18,21 +18,14 @@ use crate::stages::backend::restore;
 pub(super) const RESTORED: Term = Term(1);
 
 impl Dir<'_> {
+    /// Reads and checks everything before it changes the WAL, so that a failed start destroys no evidence.
     pub(super) fn restart(&self) -> Result<Booted> {
         let snapshots = wal::valid_snapshots(self.disk.as_ref(), &self.wal_dir)?;
         let origin = self.admit_log(&snapshots)?;
         let snapshot = self.newest_usable_snapshot(snapshots)?;
         let from =
             snapshot.as_ref().map_or(EntryId::default(), |record| EntryId::new(record.term, record.index));
-        let (mut wal, recovered) = Wal::open(self.disk.clone(), &self.wal_dir, from, self.log)?;
-        if let Some(repair) = &recovered.repair {
-            tracing::warn!(
-                segment = %repair.segment.display(),
-                offset = repair.offset,
-                copy = ?repair.copy,
-                "cut a torn record off the end of the write-ahead log"
-            );
-        }
+        let (recovery, recovered) = Recovery::begin(self.disk.clone(), &self.wal_dir, from, self.log)?;
         let metadata = walpb::Metadata::decode(recovered.metadata.clone())
             .map_err(|error| BootError::Data(format!("metadata of the write-ahead log: {error}")))?;
         let db = self.open_db_for(from.index)?;
@@ -50,7 +43,22 @@ impl Dir<'_> {
         let me = MemberId(metadata.node_id);
         let (cluster, corrections) =
             old_members::corrected(&db, &self.db_path, &log, || self.members_of_snapshot(&log))?;
-        self.continue_from_file(&mut wal, &db, &mut log, me, &cluster)?;
+        self.refuse_lost_entries(&db, &log, recovered.repair.as_ref(), me, &cluster)?;
+        let restored = self.read_state(&db, Some(cluster))?;
+
+        let (mut wal, copy) = recovery.finish()?;
+        if let Some(repair) = &recovered.repair {
+            tracing::warn!(
+                segment = %repair.segment.display(),
+                offset = repair.offset,
+                size_bytes = repair.size_bytes,
+                last_log_index = log.last_index().0,
+                last_cut_index = Some(repair.later.last_index.0).filter(|index| *index > 0),
+                copy = copy.map_or("none: the disk is full".to_owned(), |path| path.display().to_string()),
+                "cut a torn record off the end of the write-ahead log"
+            );
+        }
+        self.continue_from_file(&mut wal, restored.applied, &mut log, &restored.state.cluster)?;
         // Save only now: this commit signs the file, which would change the decision above.
         old_members::save(&db, &self.db_path, &corrections)?;
         if self.config.force_new_cluster {
@@ -60,7 +68,8 @@ impl Dir<'_> {
                 "--force-new-cluster removes all other members at every start"
             );
         }
-        Ok(Booted { origin, ..self.assemble(wal, db, me, ClusterId(metadata.cluster_id), log)? })
+        let booted = self.assemble_restored(wal, db, me, ClusterId(metadata.cluster_id), log, restored)?;
+        Ok(Booted { origin, ..booted })
     }
 
     /// Returns the newest snapshot record that the database file or a received file covers.
