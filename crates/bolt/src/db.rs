@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 
 use crate::check::{self, Finding};
 use crate::error::{Error, Result};
-use crate::freelist::{self, Freelist, Span};
-use crate::meta::{self, Meta, NO_FREELIST};
+use crate::freelist::{Freelist, Span};
+use crate::meta::{self, Meta};
 use crate::page::Pages;
 use crate::reach;
 use crate::read::ReadTx;
@@ -303,12 +303,7 @@ impl Db {
 
 impl Writer {
     fn load(pages: &Pages, meta: &Meta, layout: Layout, file_size_bytes: u64) -> Result<Writer> {
-        let (stored_freelist, free) = if meta.freelist == NO_FREELIST {
-            (None, reach::reachable(pages, meta.root, layout)?.gaps(meta.high_water)?)
-        } else {
-            let (span, free) = freelist::decode(pages, meta.freelist)?;
-            (Some(span), free)
-        };
+        let (stored_freelist, free) = reach::free_pages(pages, meta, layout)?;
         Ok(Writer {
             freelist: Freelist::new(free),
             stored_freelist,

@@ -62,6 +62,14 @@ impl Error {
     pub(crate) fn io(action: &'static str) -> impl FnOnce(io::Error) -> Error {
         move |error| Error::Io { action, error: Arc::new(error) }
     }
+
+    /// Attributes damage in a bucket's value, which has no page id of its own, to the page that holds the value.
+    pub(crate) fn on_page(self, page: u64) -> Error {
+        match self {
+            Error::Corrupt { page: 0, what } => Error::Corrupt { page, what },
+            other => other,
+        }
+    }
 }
 
 impl fmt::Display for Error {

@@ -8,7 +8,9 @@
 //! cut leaves either the state before or the state after. The freelist is not stored with every commit;
 //! opening finds the free pages by walking the branch pages, or reads the list that [`Db::close`] left.
 //!
-//! The file's content is untrusted: damage yields [`Error::Corrupt`].
+//! The file's content is untrusted: damage yields [`Error::Corrupt`]. bbolt checks the whole tree when it opens a
+//! file. To read each leaf only once, those checks are made by [`Bucket::leaves`] here. Before relying on a file,
+//! read every bucket that way, or call [`ReadTx::verify`].
 
 mod arena;
 mod check;
@@ -22,6 +24,7 @@ mod freelist;
 mod leaves;
 mod meta;
 mod node;
+mod order;
 mod page;
 mod reach;
 mod read;

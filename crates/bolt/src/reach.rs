@@ -1,14 +1,16 @@
-//! Rebuilds the freelist of a file that does not store one: every unreachable page is free.
+//! Finds the pages that the tree uses. Every other page is free.
 //!
-//! The walk goes level by level, in file order, and visits each page at most once. A flat file (no nested
-//! buckets, like etcd's) allows skipping most leaves: the parent holds a leaf's id, and its overflow count
-//! matters only if the following page is not referenced. Opening then reads just the branch pages, about one
-//! page in a hundred, and the leaves that precede a gap.
+//! The walk goes level by level, in file order, visits each page at most once, and checks the order of its keys. A
+//! flat file (no nested buckets, like etcd's) allows skipping most leaves: the parent holds a leaf's id, and its
+//! overflow count matters only if the following page is not referenced. Opening then reads just the branch pages,
+//! about one page in a hundred, and the leaves that precede a gap. [`crate::Leaves`] checks the leaves later.
 
 use crate::db::Layout;
 use crate::error::{Error, Result};
-use crate::freelist::{FreeSpans, Span};
-use crate::page::{BucketHeader, DEPTH_MAX, Kind, Pages};
+use crate::freelist::{self, FreeSpans, Span};
+use crate::meta::{Meta, NO_FREELIST};
+use crate::order::Bounds;
+use crate::page::{BucketHeader, DEPTH_MAX, Kind, Page, Pages};
 use crate::read_ahead::{Caching, ReadAhead};
 use crate::scan::page_of_kind;
 
@@ -56,25 +58,75 @@ impl PageSet {
     }
 }
 
-/// Returns all pages of the tree at `root` and of its buckets.
-pub(crate) fn reachable(pages: &Pages, root: u64, layout: Layout) -> Result<PageSet> {
-    let mut walk = Walk { pages, used: PageSet::new(pages.high_water) };
-    match layout {
-        Layout::Nested => walk.whole(vec![root])?,
-        Layout::Flat => {
-            let buckets = walk.tree(vec![root], 0)?;
-            walk.branches(buckets)?;
+/// Returns the free pages, and the pages of the stored freelist if they were read from it. A stored list that is
+/// damaged or contradicts the tree is ignored, because the tree alone determines the free pages.
+pub(crate) fn free_pages(pages: &Pages, meta: &Meta, layout: Layout) -> Result<(Option<Span>, FreeSpans)> {
+    let stored = match stored_freelist(pages, meta) {
+        // An empty list, as in a defragmented copy, cannot name a page that is in use.
+        Some((span, free)) if span.count == 1 && free.spans().next().is_none() => {
+            return Ok((Some(span), free));
         }
+        stored => stored,
+    };
+    let mut walk = Walk::run(pages, meta.root, layout)?;
+    if let Some((span, free)) = stored.filter(|(span, free)| walk.agrees_with(*span, free)) {
+        return Ok((Some(span), free));
+    }
+    walk.mark_overflow_of_leaves()?;
+    Ok((None, walk.used.gaps(meta.high_water)?))
+}
+
+/// Checks all branch pages. Returns the pages that the overflow of a leaf must not reach into: those that are
+/// referenced or listed as free. The set is empty for a nested file, whose leaves are checked here too.
+pub(crate) fn taken_pages(pages: &Pages, meta: &Meta, layout: Layout) -> Result<PageSet> {
+    let mut walk = Walk::run(pages, meta.root, layout)?;
+    if layout == Layout::Nested {
+        return Ok(PageSet::new(0));
+    }
+    if let Some((span, free)) =
+        stored_freelist(pages, meta).filter(|(span, free)| walk.agrees_with(*span, free))
+    {
+        listed(span, &free).try_for_each(|page| walk.mark(page))?;
     }
     Ok(walk.used)
+}
+
+fn stored_freelist(pages: &Pages, meta: &Meta) -> Option<(Span, FreeSpans)> {
+    (meta.freelist != NO_FREELIST).then(|| freelist::decode(pages, meta.freelist).ok()).flatten()
+}
+
+/// Returns the pages of a stored freelist, and those that it lists.
+fn listed(list: Span, free: &FreeSpans) -> impl Iterator<Item = u64> {
+    free.spans().chain([list]).flat_map(|span| span.start..span.end())
 }
 
 struct Walk<'a> {
     pages: &'a Pages,
     used: PageSet,
+    /// The leaves that were not read. Only their first pages are in `used`.
+    unread: Vec<u64>,
 }
 
-impl Walk<'_> {
+/// The pages of one level of a tree.
+type Level<'a> = Vec<(u64, Bounds<'a>)>;
+
+impl<'a> Walk<'a> {
+    fn run(pages: &'a Pages, root: u64, layout: Layout) -> Result<Walk<'a>> {
+        let mut walk = Walk { pages, used: PageSet::new(pages.high_water), unread: Vec::new() };
+        let mut roots = walk.trees(&[root])?;
+        if layout == Layout::Flat {
+            roots.into_iter().try_for_each(|root| walk.branches(root))?;
+            return Ok(walk);
+        }
+        for _ in 0..DEPTH_MAX {
+            roots = walk.trees(&roots)?;
+        }
+        match roots.first() {
+            Some(&page) => Err(Error::Corrupt { page, what: "buckets nested too deeply" }),
+            None => Ok(walk),
+        }
+    }
+
     fn mark(&mut self, page: u64) -> Result<()> {
         if page < 2 || page >= self.pages.high_water {
             return Err(Error::Corrupt { page, what: "reference outside the file" });
@@ -85,85 +137,113 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Reads and marks every page below `roots`. Returns the roots of the nested buckets.
-    fn tree(&mut self, roots: Vec<u64>, bucket_depth: usize) -> Result<Vec<u64>> {
-        if bucket_depth > DEPTH_MAX {
-            return Err(Error::Corrupt { page: roots[0], what: "buckets nested too deeply" });
-        }
-        let mut buckets = Vec::new();
-        let mut level = roots;
-        while !level.is_empty() {
-            level.sort_unstable();
-            let mut below = Vec::new();
-            let mut ahead = ReadAhead::new(self.pages, level.clone().into_iter(), Caching::Keep);
-            for id in level {
-                // Marking a page before following its children detects cycles.
-                let page = self.pages.page(id)?;
-                ahead.enter(&page);
-                for used in id..=id + u64::from(page.overflow) {
-                    self.mark(used)?;
-                }
-                for index in 0..page.count {
-                    match page.kind {
-                        Kind::Branch => below.push(page.child(index)),
-                        Kind::Leaf if page.is_bucket(index) => {
-                            let header = BucketHeader::parse(page.leaf(index)?.value)?;
-                            buckets.extend((header.root != 0).then_some(header.root));
-                        }
-                        Kind::Leaf => {}
-                    }
-                }
-            }
-            level = below;
-        }
-        Ok(buckets)
-    }
-
-    fn whole(&mut self, roots: Vec<u64>) -> Result<()> {
-        let mut roots = roots;
-        let mut bucket_depth = 0;
-        while !roots.is_empty() {
-            roots = self.tree(roots, bucket_depth)?;
-            bucket_depth += 1;
+    /// Reads, checks and marks the pages of a level. Marking a page before following its children detects cycles.
+    fn read(
+        &mut self,
+        mut level: Level<'a>,
+        mut visit: impl FnMut(&mut Self, Page<'a>, Bounds<'a>) -> Result<()>,
+    ) -> Result<()> {
+        level.sort_unstable_by_key(|(id, _)| *id);
+        let mut ahead = ReadAhead::new(self.pages, level.iter().map(|(id, _)| *id), Caching::Keep);
+        for &(id, bounds) in &level {
+            let page = self.pages.page(id)?;
+            ahead.enter(&page);
+            (id..=id + u64::from(page.overflow)).try_for_each(|used| self.mark(used))?;
+            bounds.check(&page)?;
+            visit(self, page, bounds)?;
         }
         Ok(())
     }
 
-    /// Marks the trees below `roots` by their branch pages alone. All leaves of a tree are equally deep.
-    fn branches(&mut self, roots: Vec<u64>) -> Result<()> {
-        let mut leaves = Vec::new();
-        for root in roots {
-            let mut level = vec![root];
-            // This terminates on a cycle, because marking a page twice fails.
-            while self.pages.page(level[0])?.kind == Kind::Branch {
-                level.sort_unstable();
-                let mut below = Vec::new();
-                let mut ahead = ReadAhead::new(self.pages, level.clone().into_iter(), Caching::Keep);
-                for id in level {
-                    let page = page_of_kind(self.pages, id, Kind::Branch)?;
-                    ahead.enter(&page);
-                    for used in id..=id + u64::from(page.overflow) {
-                        self.mark(used)?;
-                    }
-                    below.extend((0..page.count).map(|index| page.child(index)));
-                }
-                level = below;
-            }
-            for leaf in &level {
-                self.mark(*leaf)?;
-            }
-            leaves.append(&mut level);
+    /// Returns a child's id, or an error that names the branch if the file has no such page.
+    fn child(&self, branch: &Page<'a>, index: usize) -> Result<u64> {
+        let id = branch.child(index);
+        if !(2..self.pages.high_water).contains(&id) {
+            return Err(branch.corrupt("a child lies outside the file"));
         }
+        Ok(id)
+    }
+
+    /// Reads and marks every page below `roots`. Returns the roots of the nested buckets.
+    fn trees(&mut self, roots: &[u64]) -> Result<Vec<u64>> {
+        let mut buckets = Vec::new();
+        let mut level: Level<'a> = roots.iter().map(|root| (*root, Bounds::default())).collect();
+        while !level.is_empty() {
+            self.read(std::mem::take(&mut level), |walk, page, bounds| {
+                for index in 0..page.count {
+                    match page.kind {
+                        Kind::Branch => {
+                            level.push((walk.child(&page, index)?, bounds.of_child(&page, index)?))
+                        }
+                        Kind::Leaf if page.is_bucket(index) => {
+                            let header = BucketHeader::parse(page.leaf(index)?.value);
+                            let root = header.map_err(|error| error.on_page(page.id))?.root;
+                            buckets.extend((root != 0).then_some(root));
+                        }
+                        Kind::Leaf => {}
+                    }
+                }
+                Ok(())
+            })?;
+        }
+        Ok(buckets)
+    }
+
+    /// Marks the tree below `root` by its branch pages alone. All leaves of a tree are equally deep.
+    fn branches(&mut self, root: u64) -> Result<()> {
+        if self.pages.page(root)?.kind == Kind::Leaf {
+            self.unread.push(root);
+            return self.mark(root);
+        }
+        let mut level = vec![(root, Bounds::default())];
+        while let Some(&(first, _)) = level.first() {
+            let first = page_of_kind(self.pages, first, Kind::Branch)?;
+            let kind_below = self.pages.page(self.child(&first, 0)?)?.kind;
+            self.read(std::mem::take(&mut level), |walk, page, bounds| {
+                if page.kind == Kind::Leaf {
+                    return Err(page.corrupt("leaf among branch pages"));
+                }
+                for index in 0..page.count {
+                    let child = walk.child(&page, index)?;
+                    if kind_below == Kind::Branch {
+                        level.push((child, bounds.of_child(&page, index)?));
+                    } else {
+                        walk.mark(child)?;
+                        walk.unread.push(child);
+                    }
+                }
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+
+    fn mark_overflow_of_leaves(&mut self) -> Result<()> {
+        let mut leaves = std::mem::take(&mut self.unread);
         leaves.retain(|leaf| leaf + 1 < self.pages.high_water && !self.used.contains(leaf + 1));
         leaves.sort_unstable();
         let mut ahead = ReadAhead::new(self.pages, leaves.iter().copied(), Caching::Keep);
         for &leaf in &leaves {
             ahead.advance(u64::from(self.pages.page_size));
             let page = page_of_kind(self.pages, leaf, Kind::Leaf)?;
-            for used in leaf + 1..=leaf + u64::from(page.overflow) {
-                self.mark(used)?;
-            }
+            (leaf + 1..=leaf + u64::from(page.overflow)).try_for_each(|used| self.mark(used))?;
         }
         Ok(())
+    }
+
+    /// Returns whether a stored freelist names no used page, and leaves out only pages that can be the overflow of
+    /// an unread leaf.
+    fn agrees_with(&self, list: Span, free: &FreeSpans) -> bool {
+        let mut known = PageSet { words: self.used.words.clone() };
+        if !listed(list, free).all(|page| known.insert(page)) {
+            return false;
+        }
+        for leaf in &self.unread {
+            let mut page = leaf + 1;
+            while page < self.pages.high_water && known.insert(page) {
+                page += 1;
+            }
+        }
+        (2..self.pages.high_water).all(|page| known.contains(page))
     }
 }

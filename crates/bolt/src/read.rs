@@ -1,12 +1,13 @@
 //! Read transactions, each a snapshot of one commit.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::cursor::Cursor;
 use crate::db::Shared;
 use crate::error::{Error, Result};
 use crate::meta::Meta;
 use crate::page::{BucketHeader, DEPTH_MAX, Kind, LeafElement, Page, Pages, ValueRef};
+use crate::reach::{self, PageSet};
 
 /// A consistent snapshot. Clones share it; the pages it sees are not reused before the last is dropped.
 #[derive(Clone)]
@@ -18,6 +19,7 @@ struct Inner {
     shared: Arc<Shared>,
     meta: Meta,
     pages: Pages,
+    taken: OnceLock<Result<PageSet>>,
 }
 
 impl Drop for Inner {
@@ -30,7 +32,7 @@ impl ReadTx {
     /// Creates the transaction. The caller must have registered `meta.txid` as a reader.
     pub(crate) fn new(shared: Arc<Shared>, meta: Meta) -> ReadTx {
         let pages = shared.pages(&meta);
-        ReadTx { inner: Arc::new(Inner { shared, meta, pages }) }
+        ReadTx { inner: Arc::new(Inner { shared, meta, pages, taken: OnceLock::new() }) }
     }
 
     pub(crate) fn meta(&self) -> &Meta {
@@ -43,6 +45,15 @@ impl ReadTx {
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
         &self.inner.shared
+    }
+
+    /// Returns the result of [`reach::taken_pages`], which only the first call computes.
+    pub(crate) fn taken_pages(&self) -> Result<&PageSet> {
+        let Inner { shared, meta, pages, taken } = &*self.inner;
+        taken
+            .get_or_init(|| reach::taken_pages(pages, meta, shared.options.layout))
+            .as_ref()
+            .map_err(Error::clone)
     }
 
     pub fn txid(&self) -> u64 {
@@ -131,7 +142,16 @@ impl<'tx> Bucket<'tx> {
     pub(crate) fn root_page(&self) -> Result<Page<'tx>> {
         match self.handle.root {
             Root::Page(id) => self.tx.pages().page(id),
-            Root::Inline(value) => Page::inline(self.tx.bytes(value), value.offset),
+            Root::Inline(value) => Page::inline(self.tx.bytes(value), value.offset)
+                .map_err(|error| error.on_page(self.root_id())),
+        }
+    }
+
+    /// Returns the id of the root page or, for an inline bucket, of the page in which it lies.
+    pub(crate) fn root_id(&self) -> u64 {
+        match self.handle.root {
+            Root::Page(id) => id,
+            Root::Inline(value) => value.offset / u64::from(self.tx.page_size()),
         }
     }
 

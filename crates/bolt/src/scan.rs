@@ -166,6 +166,11 @@ impl<'tx> Scan<'tx> {
         Ok(Some(Entry::new(self.leaf.leaf(self.index - 1)?)))
     }
 
+    /// Returns the id of the leaf that holds the last entry.
+    pub(crate) fn page_id(&self) -> u64 {
+        self.leaf.id
+    }
+
     /// See [`ReadAhead::was_cold`].
     pub(crate) fn was_cold(&self) -> bool {
         self.ahead.was_cold()

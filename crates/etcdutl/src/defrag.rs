@@ -48,6 +48,7 @@ fn io(action: &'static str) -> impl FnOnce(io::Error) -> DefragError {
 pub fn defragment(file: &Path, wait: LockWait) -> Result<(), DefragError> {
     let started = Instant::now();
     let db = open(file, Access::Write, wait, None).map_err(DefragError::Open)?;
+    db.begin_read().verify(None).map_err(DefragError::Database)?;
     let before = Sizes::of(&db);
     let mut fields = vec![("path", Value::text(file.display()))];
     before.push_to(&mut fields);

@@ -55,6 +55,7 @@ pub fn hash_kv(file: &Path, revision: i64, wait: LockWait) -> Result<HashKv, Has
     let db = open(file, Access::Read, wait, None).map_err(HashKvError::Open)?;
     let _progress = Progress::of("hashing keys", 0);
     let tx = db.begin_read();
+    storage::verify_without_keys(&tx).map_err(HashKvError::Database)?;
     let compactions = storage::compactions(&tx).map_err(HashKvError::Database)?;
     let source = Arc::new(FileSource::new(tx).map_err(HashKvError::Database)?);
     let workers = |limit, work: &mvcc::Work<'_>| disk::on_all_cores("index", limit, &|| work(&mut || ()));

@@ -106,6 +106,7 @@ pub fn migrate(
 ) -> Result<(), MigrateError> {
     let file = data_dir.join("member").join("snap").join("db");
     let db = open(&file, Access::Write, wait, None).map_err(MigrateError::Open)?;
+    db.begin_read().verify(None)?;
     let current = match storage_version(&db.begin_read()) {
         Err(MigrateError::NoTerm) => {
             let message = "failed to detect storage version. \

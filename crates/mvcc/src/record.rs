@@ -166,7 +166,8 @@ pub(crate) fn take_varint(bytes: &mut &[u8]) -> Result<u64, MalformedRecord> {
         value |= u64::from(byte & 0x7f) << (7 * at);
         if *byte < 0x80 {
             *bytes = &bytes[at + 1..];
-            return Ok(value);
+            // The tenth byte holds only the highest bit.
+            return if at == 9 && *byte > 1 { Err(MalformedRecord) } else { Ok(value) };
         }
     }
     Err(MalformedRecord)
@@ -180,6 +181,10 @@ fn take_delimited<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], MalformedRecord>
 }
 
 fn skip_field(tag: u64, bytes: &mut &[u8]) -> Result<(), MalformedRecord> {
+    // Protobuf has no field 0. Without this check, a zeroed sector would pass for unknown fields.
+    if !(1..1 << 29).contains(&(tag >> 3)) {
+        return Err(MalformedRecord);
+    }
     let fixed = match tag & 7 {
         0 => return take_varint(bytes).map(drop),
         1 => 8,
@@ -213,6 +218,14 @@ mod tests {
         assert_eq!(&tombstone.stored[..], b"\x0a\x03foo");
         assert_eq!(&tombstone.event[..], b"\x0a\x03foo\x18\xac\x02");
         assert_eq!(Record::parse(b""), Ok(Record::default()));
+    }
+
+    #[test]
+    fn encodings_that_go_rejects_are_malformed() {
+        let too_long = b"\x10\xff\xff\xff\xff\xff\xff\xff\xff\xff\x02";
+        for bytes in [&[0; 512][..], b"\x02\x03foo", b"\x80\x80\x80\x80\x10\x01", too_long] {
+            assert_eq!(Record::parse(bytes), Err(MalformedRecord), "{bytes:02x?}");
+        }
     }
 
     proptest! {

@@ -64,6 +64,11 @@ pub type VisitRanked<'v> = dyn FnMut(usize, &[u8], &[u8]) -> ControlFlow<()> + '
 pub trait RecordPages: Sync {
     fn count(&self) -> usize;
 
+    /// Returns the file's id of the page with this rank, for error messages.
+    fn id(&self, _rank: usize) -> Option<u64> {
+        None
+    }
+
     /// Visits the pairs of the pages with these numbers, until `visit` breaks.
     fn scan(&self, numbers: StepBy<Range<usize>>, visit: &mut VisitRanked<'_>) -> Result<(), SourceError>;
 }
@@ -98,6 +103,8 @@ pub enum SourceError {
     MalformedRecord(RevisionPair),
     /// The file could not be read. Holds the underlying error's message.
     Unreadable(String),
+    /// Another error, with the page of the file that holds the damage.
+    OnPage(u64, Box<SourceError>),
 }
 
 impl SourceError {
@@ -113,6 +120,7 @@ impl fmt::Display for SourceError {
             SourceError::MalformedKey(key) => write!(f, "key {key:02x?} is not a valid revision"),
             SourceError::MalformedRecord(revision) => write!(f, "record {revision} is malformed"),
             SourceError::Unreadable(text) => write!(f, "read records: {text}"),
+            SourceError::OnPage(page, error) => write!(f, "corrupt database: page {page}: {error}"),
         }
     }
 }

@@ -156,6 +156,11 @@ impl Buckets {
     }
 }
 
+/// Checks all pages but the leaves of the `key` bucket, which are checked when the key index is built from them.
+pub fn verify_without_keys(tx: &ReadTx) -> bolt::Result<()> {
+    tx.verify(Some(Bucket::Key.name()))
+}
+
 /// Creates any missing buckets and the initial auth revision, as etcd does on its first start.
 pub fn make_buckets(db: &Db) -> bolt::Result<()> {
     let tx = db.begin_read();
@@ -186,9 +191,23 @@ pub fn meta<'tx>(tx: &'tx ReadTx, key: &[u8]) -> bolt::Result<Option<&'tx [u8]>>
     }
 }
 
+/// Reads and decodes a key of the `meta` bucket. A value that does not decode is damage, described by `what`.
+fn decoded_meta<T>(
+    tx: &ReadTx,
+    key: &[u8],
+    what: &'static str,
+    decode: impl FnOnce(&[u8]) -> Option<T>,
+) -> bolt::Result<Option<T>> {
+    let Some(bucket) = tx.bucket(Bucket::Meta.name())? else { return Ok(None) };
+    let Some(value) = bucket.find(key)? else { return Ok(None) };
+    let page = value.offset / u64::from(tx.page_size());
+    decode(tx.bytes(value)).map(Some).ok_or(bolt::Error::Corrupt { page, what })
+}
+
 fn meta_u64(tx: &ReadTx, key: &[u8]) -> bolt::Result<u64> {
-    let bytes = meta(tx, key)?.and_then(|value| value.try_into().ok());
-    Ok(bytes.map_or(0, u64::from_be_bytes))
+    // Compat: etcd ignores further bytes.
+    let decode = |value: &[u8]| value.first_chunk().copied().map(u64::from_be_bytes);
+    Ok(decoded_meta(tx, key, "the applied index or its term is malformed", decode)?.unwrap_or(0))
 }
 
 pub fn applied(tx: &ReadTx) -> bolt::Result<Applied> {
@@ -206,7 +225,8 @@ pub fn storage_version(tx: &ReadTx) -> bolt::Result<Option<Version>> {
 
 /// Reads the revisions of the last scheduled and the last finished compaction.
 pub fn compactions(tx: &ReadTx) -> bolt::Result<CompactionsOnFile> {
-    let revision_at = |key| Ok(meta(tx, key)?.and_then(compact_revision_from_bytes));
+    let revision_at =
+        |key| decoded_meta(tx, key, "a compact revision is malformed", compact_revision_from_bytes);
     Ok(CompactionsOnFile {
         scheduled: revision_at(SCHEDULED_COMPACT)?,
         finished: revision_at(FINISHED_COMPACT)?,

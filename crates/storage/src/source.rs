@@ -91,6 +91,10 @@ impl RecordPages for FilePages<'_> {
         self.0.as_ref().map_or(0, Leaves::count)
     }
 
+    fn id(&self, rank: usize) -> Option<u64> {
+        self.0.as_ref().map(|leaves| leaves.page_id(rank))
+    }
+
     fn scan(&self, numbers: StepBy<Range<usize>>, visit: &mut VisitRanked<'_>) -> Result<(), SourceError> {
         let Some(leaves) = &self.0 else { return Ok(()) };
         leaves.scan(numbers, |rank, pair| visit(rank, pair.key(), pair.value())).map_err(unreadable)

@@ -142,6 +142,7 @@ impl<'a> Copy<'a> {
         let mut levels = vec![Level::new(Kind::Leaf)];
         let mut scan = bucket.scan_with(b"", Caching::Evict)?;
         let mut entered = 0;
+        let mut previous: &[u8] = b"";
         while let Some(found) = scan.next_entry()? {
             // Counted across buckets, because a corrupt file may share a page between them and repeat it
             // endlessly.
@@ -150,8 +151,9 @@ impl<'a> Copy<'a> {
             if self.entered > self.tx.pages().high_water {
                 return Err(Error::Corrupt { page: 0, what: "tree references a page more than once" });
             }
-            if found.key().is_empty() {
-                return Err(Error::Corrupt { page: 0, what: "empty key" });
+            // The copy's branches are built from these keys, so one misplaced key would hide others.
+            if found.key() <= std::mem::replace(&mut previous, found.key()) {
+                return Err(Error::Corrupt { page: scan.page_id(), what: "keys are out of order" });
             }
             let mut item = LeafItem {
                 key: found.key_ref().into(),

@@ -11,3 +11,4 @@ mod hostile;
 mod model;
 mod random;
 mod read_ahead;
+mod verify;

@@ -99,7 +99,10 @@ fn read(
     pages.scan(numbers.step_by(1), &mut |rank, key, value| match read_record(rank, key, value) {
         Ok(()) => ControlFlow::Continue(()),
         Err(error) => {
-            failure = Some(error);
+            failure = Some(match pages.id(rank) {
+                Some(page) => SourceError::OnPage(page, Box::new(error)),
+                None => error,
+            });
             ControlFlow::Break(())
         }
     })?;

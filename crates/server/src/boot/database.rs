@@ -69,6 +69,7 @@ impl Dir<'_> {
             opened => opened,
         };
         let db = db.map_err(|error| self.file_error(error))?;
+        storage::verify_without_keys(&db.begin_read()).map_err(|error| self.file_error(error))?;
         self.disk
             .sync_dir(&self.snap_dir)
             .map_err(io(format!("sync directory {}", self.snap_dir.display())))?;
@@ -91,6 +92,8 @@ impl Dir<'_> {
             tracing::info!(free_megabytes, threshold, "Skipping defragmentation");
             return Ok(db);
         }
+        // The copy gets new branch pages, which would hide damage from the checks that follow.
+        db.begin_read().verify(None).map_err(|error| self.file_error(error))?;
         let copy = self.snap_dir.join("db.tmp.bootstrap");
         let copied = backend::copy_to(self.disk.as_ref(), &db.begin_read(), &copy, &mut || {
             ControlFlow::Continue(bolt::copy::Slice::Long)

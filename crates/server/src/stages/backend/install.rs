@@ -112,6 +112,7 @@ impl BackendStage {
         }
         let file = self.disk.open(&received, OpenMode::ReadWrite).map_err(|error| failed("open", &error))?;
         let db = Db::open(file, options(&self.shared.config)).map_err(|error| failed("open", &error))?;
+        storage::verify_without_keys(&db.begin_read()).map_err(|error| failed("check", &error))?;
         make_buckets(&db).map_err(|error| failed("complete", &error))?;
         self.disk.rename(&received, &self.path).map_err(|error| failed("rename", &error))?;
         let dir = self.snap_dir();
