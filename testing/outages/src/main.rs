@@ -7,6 +7,7 @@
 mod beside_etcd;
 mod callers;
 mod certificates;
+mod damage;
 mod disks;
 mod evidence;
 mod http;
@@ -30,6 +31,7 @@ type Scenario = (&'static str, fn(&Site) -> Outcome);
 const SCENARIOS: &[&[Scenario]] = &[
     callers::SCENARIOS,
     certificates::SCENARIOS,
+    damage::SCENARIOS,
     disks::SCENARIOS,
     lost_data::SCENARIOS,
     machines::SCENARIOS,
