@@ -11,7 +11,7 @@ pub(crate) struct Bounds<'tx> {
 }
 
 impl<'tx> Bounds<'tx> {
-    /// Returns the bounds of a child of `branch`, whose own bounds are `self`.
+    /// Returns the bounds of a child of `branch`. `self` holds the bounds of the branch.
     pub fn of_child(self, branch: &Page<'tx>, index: usize) -> Result<Bounds<'tx>> {
         let high = if index + 1 < branch.count { Some(branch.key(index + 1)?) } else { self.high };
         Ok(Bounds { low: branch.key(index)?, high })

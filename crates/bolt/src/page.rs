@@ -111,7 +111,9 @@ impl<'a> Page<'a> {
         if bytes.len() < PAGE_HEADER_SIZE {
             return Err(corrupt("page is shorter than its header"));
         }
-        if read_u64(bytes, 0) != id {
+        // Compat: bbolt never reads the id and the overflow of an inline page, so damage there is harmless.
+        let is_inline = id == 0;
+        if !is_inline && read_u64(bytes, 0) != id {
             return Err(corrupt("page header has the wrong id"));
         }
         let kind = match read_u16(bytes, 8) {
@@ -126,7 +128,8 @@ impl<'a> Page<'a> {
         if kind == Kind::Branch && count == 0 {
             return Err(corrupt("branch page without children"));
         }
-        Ok(Page { id, kind, count, overflow: read_u32(bytes, 12), bytes, offset })
+        let overflow = if is_inline { 0 } else { read_u32(bytes, 12) };
+        Ok(Page { id, kind, count, overflow, bytes, offset })
     }
 
     /// Parses the page inside an inline bucket's value, which starts at file offset `value_offset`.

@@ -77,7 +77,7 @@ pub(crate) fn free_pages(pages: &Pages, meta: &Meta, layout: Layout) -> Result<(
 }
 
 /// Checks all branch pages. Returns the pages that the overflow of a leaf must not reach into: those that are
-/// referenced or listed as free. The set is empty for a nested file, whose leaves are checked here too.
+/// referenced or listed as free. The set is empty for a nested file, because this call checks its leaves too.
 pub(crate) fn taken_pages(pages: &Pages, meta: &Meta, layout: Layout) -> Result<PageSet> {
     let mut walk = Walk::run(pages, meta.root, layout)?;
     if layout == Layout::Nested {

@@ -21,7 +21,7 @@ pub fn compact_revision_to_bytes(revision: Revision) -> [u8; RECORD_KEY_LEN] {
     RevisionPair::new(revision, 0).to_bytes()
 }
 
-/// Decodes a compact revision, whose sub revision is unused. Returns `None` if the bytes are malformed.
+/// Decodes a compact revision and ignores its sub revision. Returns `None` if the bytes are malformed.
 pub fn compact_revision_from_bytes(bytes: &[u8]) -> Option<Revision> {
     match bytes.split_first_chunk()? {
         (main, [b'_', sub @ ..]) if sub.len() >= 8 => Revision::new(u64::from_be_bytes(*main)),

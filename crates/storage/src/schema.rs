@@ -191,17 +191,17 @@ pub fn meta<'tx>(tx: &'tx ReadTx, key: &[u8]) -> bolt::Result<Option<&'tx [u8]>>
     }
 }
 
-/// Reads and decodes a key of the `meta` bucket. A value that does not decode is damage, described by `what`.
+/// Reads and decodes a key of the `meta` bucket. A value that does not decode is reported as `damage`.
 fn decoded_meta<T>(
     tx: &ReadTx,
     key: &[u8],
-    what: &'static str,
+    damage: &'static str,
     decode: impl FnOnce(&[u8]) -> Option<T>,
 ) -> bolt::Result<Option<T>> {
     let Some(bucket) = tx.bucket(Bucket::Meta.name())? else { return Ok(None) };
     let Some(value) = bucket.find(key)? else { return Ok(None) };
     let page = value.offset / u64::from(tx.page_size());
-    decode(tx.bytes(value)).map(Some).ok_or(bolt::Error::Corrupt { page, what })
+    decode(tx.bytes(value)).map(Some).ok_or(bolt::Error::Corrupt { page, what: damage })
 }
 
 fn meta_u64(tx: &ReadTx, key: &[u8]) -> bolt::Result<u64> {

@@ -16,7 +16,7 @@
 //!   past the end of the file. It is also torn if it is invalid and either one of its 512-byte sectors is
 //!   zero, or the file is zero from its last bytes on. Any other damage is [`Error::Corrupt`].
 //! - **Recovery** has two steps. [`Recovery::begin`] only reads. It describes the bytes after the last readable
-//!   record ([`Repair`]), so that the caller can tell a torn write from a damaged sector. [`Recovery::finish`] saves
+//!   record ([`Repair`]), so that the caller can distinguish a torn write from damage. [`Recovery::finish`] saves
 //!   those bytes in a `.broken` file and cuts them off.
 //!
 //! This crate has no threads and no clock, and does not interpret entries or metadata. The caller decides

@@ -62,7 +62,7 @@ pub(crate) fn read(file: &dyn File, path: &Path, start: u64) -> Result<Bytes, Er
     Ok(bytes.into())
 }
 
-/// Searches the remainder of a log whose readable part has this commit index and last index.
+/// Searches the remainder of a log. `commit` and `last_index` describe the readable part.
 pub(crate) fn later_records(remainder: &Bytes, commit: Index, last_index: Index) -> LaterRecords {
     let mut later = LaterRecords::default();
     let (mut state, mut has_snapshot) = (None, false);

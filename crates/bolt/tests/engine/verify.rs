@@ -11,7 +11,7 @@ use crate::model::{assert_clean, file, open, options};
 const PAGE: usize = 512;
 const KEYS: u32 = 1500;
 
-/// The bytes of a flat file whose bucket `key` has two levels of branches, with overflow pages and free pages.
+/// The bytes of a flat file. Its bucket `key` has two levels of branches, with overflow pages and free pages.
 #[derive(Clone)]
 struct Image(Vec<u8>);
 
@@ -127,6 +127,20 @@ fn a_damaged_freelist_is_rebuilt() {
         assert_eq!(db.check().unwrap(), []);
     }
     assert_clean(&image.open().unwrap());
+}
+
+#[test]
+fn the_id_and_the_overflow_of_an_inline_page_are_ignored() {
+    let disk = MemDisk::new();
+    let db = open(&disk, &flat()).unwrap();
+    let mut tx = db.begin_write().unwrap();
+    let id = tx.create_bucket_if_missing(b"key").unwrap();
+    tx.put(id, b"a", b"b").unwrap();
+    tx.commit().unwrap();
+    let image = Image(disk.read(Path::new("db")).unwrap());
+    let header = image.key(image.number(image.meta() + 32, 8), 0) + 3 + 16;
+    let tx = image.with(header, &[9]).with(header + 12, &[9]).verify().unwrap().begin_read();
+    assert_eq!(tx.bucket(b"key").unwrap().unwrap().get(b"a").unwrap(), Some(&b"b"[..]));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Starts members whose log has a hole, with and without evidence that the hole was once synced.
+//! Starts members with a hole in the log, with and without evidence that the hole was once synced.
 
 use std::path::PathBuf;
 use std::sync::Arc;
