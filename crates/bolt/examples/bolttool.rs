@@ -101,9 +101,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                 OpenMode::CreateNew,
             )?;
             let tx = db.begin_read();
-            let done = bolt::copy::compact_into(&tx, copy.as_ref(), &mut |_| {
-                ControlFlow::Continue(bolt::copy::Slice::Long)
-            })?;
+            let done = bolt::copy::compact_into(&tx, copy.as_ref(), &mut |_| ControlFlow::Continue(()))?;
             eprintln!("{done:?} in {:?}", started.elapsed());
         }
         other => return Err(format!("no command {other:?}").into()),

@@ -9,7 +9,7 @@ use crate::meta::NO_FREELIST;
 use crate::page::{BucketHeader, DEPTH_MAX, Kind, Page, Pages};
 use crate::reach::PageSet;
 use crate::read::{Bucket, BucketHandle, ReadTx, Root};
-use crate::read_ahead::{Caching, ReadAhead};
+use crate::read_ahead::ReadAhead;
 use crate::scan::LeafIds;
 
 /// Limit on collected findings. A file with more is beyond repair, and the first ones show the cause.
@@ -141,7 +141,7 @@ impl<'tx> Checker<'tx> {
         match bucket.handle().root {
             Root::Page(id) => {
                 let leaves = LeafIds::seek(&bucket, b"").ok();
-                self.ahead = leaves.map(|(_, rest)| ReadAhead::new(self.pages, rest, Caching::EvictFirst));
+                self.ahead = leaves.map(|(_, rest)| ReadAhead::new(self.pages, rest));
                 let mut leaf_depth = None;
                 self.page(id, Bounds { low: None, high: None }, 0, &mut leaf_depth, &mut nested);
             }

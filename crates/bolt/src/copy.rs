@@ -3,5 +3,5 @@
 mod compact;
 mod snapshot;
 
-pub use compact::{Progress, Slice, compact_into};
+pub use compact::{Progress, compact_into};
 pub use snapshot::{Snapshot, snapshot};

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::Range;
 use std::sync::Arc;
 
 use disk::{File, LockKind, Mapping};
@@ -144,9 +143,6 @@ pub(crate) struct Writer {
     pub file_size_bytes: u64,
     /// Kept between commits, so that each does not fault in fresh memory.
     pub buffer: Vec<u8>,
-    /// The bytes that the last commit wrote, if their data was not cached before. The next commit evicts them;
-    /// until then they include the root, which every reader needs.
-    pub cold_writes: Vec<Range<u64>>,
 }
 
 impl Shared {
@@ -304,12 +300,6 @@ impl Db {
 impl Writer {
     fn load(pages: &Pages, meta: &Meta, layout: Layout, file_size_bytes: u64) -> Result<Writer> {
         let (stored_freelist, free) = reach::free_pages(pages, meta, layout)?;
-        Ok(Writer {
-            freelist: Freelist::new(free),
-            stored_freelist,
-            file_size_bytes,
-            buffer: Vec::new(),
-            cold_writes: Vec::new(),
-        })
+        Ok(Writer { freelist: Freelist::new(free), stored_freelist, file_size_bytes, buffer: Vec::new() })
     }
 }

@@ -9,7 +9,7 @@ use crate::order::Bounds;
 use crate::page::{Kind, Page};
 use crate::reach::PageSet;
 use crate::read::{Bucket, Entry, ReadTx};
-use crate::read_ahead::{Caching, ReadAhead};
+use crate::read_ahead::ReadAhead;
 use crate::scan::{LeafIds, page_of_kind};
 
 /// A bucket's leaves, numbered in file order. A leaf's rank is its position in key order.
@@ -61,7 +61,7 @@ impl<'tx> Bucket<'tx> {
         let mut parents: Vec<Parent<'tx>> = Vec::new();
         let mut level = vec![self.root_id()];
         for _ in 0..depth {
-            let mut ahead = ReadAhead::new(pages, level.iter().copied(), Caching::Keep);
+            let mut ahead = ReadAhead::new(pages, level.iter().copied());
             let (mut branches, mut children) = (Vec::new(), Vec::new());
             for (rank, id) in level.iter().enumerate() {
                 let page = page_of_kind(pages, *id, Kind::Branch)?;
@@ -116,7 +116,7 @@ impl<'tx> Leaves<'tx> {
     ) -> Result<()> {
         let pages = self.bucket.tx.pages();
         let leaves = numbers.map(|number| self.leaves[number]);
-        let mut ahead = ReadAhead::new(pages, leaves.clone().map(|(id, _)| id), Caching::Keep);
+        let mut ahead = ReadAhead::new(pages, leaves.clone().map(|(id, _)| id));
         for (id, rank) in leaves {
             let is_root = self.parents.is_empty();
             let leaf = if is_root { self.bucket.root_page()? } else { page_of_kind(pages, id, Kind::Leaf)? };

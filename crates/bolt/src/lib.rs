@@ -40,7 +40,7 @@ pub use error::{Error, Result};
 pub use leaves::Leaves;
 pub use page::ValueRef;
 pub use read::{Bucket, BucketHandle, Entry, ReadTx};
-pub use scan::{Prefetched, Scan};
+pub use scan::Scan;
 pub use write::{BucketId, CommitPhase, FILL_PERCENT_APPEND, WriteTx};
 
 /// A key is not empty and at most this long.

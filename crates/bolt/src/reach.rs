@@ -11,7 +11,7 @@ use crate::freelist::{self, FreeSpans, Span};
 use crate::meta::{Meta, NO_FREELIST};
 use crate::order::Bounds;
 use crate::page::{BucketHeader, DEPTH_MAX, Kind, Page, Pages};
-use crate::read_ahead::{Caching, ReadAhead};
+use crate::read_ahead::ReadAhead;
 use crate::scan::page_of_kind;
 
 /// A set of page ids.
@@ -144,7 +144,7 @@ impl<'a> Walk<'a> {
         mut visit: impl FnMut(&mut Self, Page<'a>, Bounds<'a>) -> Result<()>,
     ) -> Result<()> {
         level.sort_unstable_by_key(|(id, _)| *id);
-        let mut ahead = ReadAhead::new(self.pages, level.iter().map(|(id, _)| *id), Caching::Keep);
+        let mut ahead = ReadAhead::new(self.pages, level.iter().map(|(id, _)| *id));
         for &(id, bounds) in &level {
             let page = self.pages.page(id)?;
             ahead.enter(&page);
@@ -222,7 +222,7 @@ impl<'a> Walk<'a> {
         let mut leaves = std::mem::take(&mut self.unread);
         leaves.retain(|leaf| leaf + 1 < self.pages.high_water && !self.used.contains(leaf + 1));
         leaves.sort_unstable();
-        let mut ahead = ReadAhead::new(self.pages, leaves.iter().copied(), Caching::Keep);
+        let mut ahead = ReadAhead::new(self.pages, leaves.iter().copied());
         for &leaf in &leaves {
             ahead.advance(u64::from(self.pages.page_size));
             let page = page_of_kind(self.pages, leaf, Kind::Leaf)?;

@@ -1,11 +1,9 @@
 //! Long walks over a bucket in key order, with read-ahead.
 
-use std::ops::Range;
-
 use crate::error::{Error, Result};
 use crate::page::{DEPTH_MAX, Kind, Page, Pages};
 use crate::read::{Bucket, Entry};
-use crate::read_ahead::{Caching, ReadAhead, byte_ranges, is_cold};
+use crate::read_ahead::{ReadAhead, byte_ranges};
 
 /// Lists the ids of a bucket's leaves in key order, and reads only branch pages for that. All leaves of a tree are
 /// equally deep.
@@ -104,14 +102,7 @@ fn prefetch(pages: &Pages, ids: Vec<u64>) {
     }
 }
 
-/// The pages that [`Bucket::prefetch`] has added to the page cache.
-#[derive(Default)]
-pub struct Prefetched {
-    pub(crate) uncached: Vec<Range<u64>>,
-    pub(crate) was_cold: bool,
-}
-
-/// A forward walk. Pages that it reads from the disk are the first to leave the page cache.
+/// A forward walk that reads ahead.
 pub struct Scan<'tx> {
     leaf: Page<'tx>,
     /// The next element of `leaf`.
@@ -123,32 +114,23 @@ pub struct Scan<'tx> {
 impl<'tx> Bucket<'tx> {
     /// Starts a walk over the keys from `from` on. Unlike a cursor, it reads ahead.
     pub fn scan(&self, from: &[u8]) -> Result<Scan<'tx>> {
-        self.scan_with(from, Caching::EvictFirst)
-    }
-
-    pub(crate) fn scan_with(&self, from: &[u8], caching: Caching) -> Result<Scan<'tx>> {
         let (leaf, leaves) = LeafIds::seek(self, from)?;
-        let ahead = ReadAhead::new(self.tx.pages(), leaves.clone(), caching);
+        let ahead = ReadAhead::new(self.tx.pages(), leaves.clone());
         Ok(Scan { leaf, index: first_index(&leaf, from)?, leaves, ahead })
     }
 
     /// Starts reading the leaves that cover `keys`, without waiting for them.
-    pub fn prefetch<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> Result<Prefetched> {
+    pub fn prefetch<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> Result<()> {
         let (_, LeafIds { pages, path, depth, .. }) = LeafIds::seek(self, b"")?;
-        let Some((root, _)) = path.first() else { return Ok(Prefetched::default()) };
+        let Some((root, _)) = path.first() else { return Ok(()) };
         let leaf_of = |key| {
             (0..depth).try_fold(root.id, |id, _| {
                 let branch = page_of_kind(pages, id, Kind::Branch)?;
                 Ok(branch.child(branch.child_index(key)?))
             })
         };
-        let leaves = keys.into_iter().map(leaf_of).collect::<Result<_>>()?;
-        let ranges = byte_ranges(pages, leaves, u64::from(pages.page_size));
-        let uncached: Vec<_> =
-            ranges.iter().flat_map(|range| pages.mapping.uncached(range.clone())).collect();
-        let was_cold = is_cold(&ranges, &uncached);
-        ranges.into_iter().for_each(|range| pages.mapping.prefetch(range));
-        Ok(Prefetched { uncached, was_cold })
+        prefetch(pages, keys.into_iter().map(leaf_of).collect::<Result<_>>()?);
+        Ok(())
     }
 }
 
@@ -169,11 +151,6 @@ impl<'tx> Scan<'tx> {
     /// Returns the id of the leaf that holds the last entry.
     pub(crate) fn page_id(&self) -> u64 {
         self.leaf.id
-    }
-
-    /// See [`ReadAhead::was_cold`].
-    pub(crate) fn was_cold(&self) -> bool {
-        self.ahead.was_cold()
     }
 
     /// Returns the number of pages entered, not counting the root.

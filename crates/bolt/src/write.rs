@@ -19,7 +19,6 @@ use crate::page::{
     BUCKET_FLAG, BUCKET_HEADER_SIZE, BucketHeader, DEPTH_MAX, Kind, LEAF_FLAG, PAGE_HEADER_SIZE, Page,
     write_header,
 };
-use crate::scan::Prefetched;
 use crate::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 
 const FILL_PERCENT_DEFAULT: f64 = 0.5;
@@ -80,10 +79,6 @@ pub struct WriteTx {
     freed: Vec<Span>,
     /// Pages read while deleting buckets. More than the file holds means that the tree is corrupt.
     walked: u64,
-    /// See [`WriteTx::evict_afterwards`].
-    prefetched: Prefetched,
-    /// See [`WriteTx::write_in_one_run`].
-    prefers_growth: bool,
 }
 
 impl WriteTx {
@@ -99,22 +94,7 @@ impl WriteTx {
             buckets: vec![root],
             freed: Vec::new(),
             walked: 0,
-            prefetched: Prefetched::default(),
-            prefers_growth: false,
         }
-    }
-
-    /// Makes the commit evict the pages that were read from the disk only to be changed. If that applies to most
-    /// of them, their new versions are evicted too. So changes to cold data do not fill the page cache.
-    pub fn evict_afterwards(&mut self, prefetched: Prefetched) {
-        self.prefetched = prefetched;
-    }
-
-    /// Makes the commit grow the file if no run of free pages holds all of it. Many small writes keep a disk busy
-    /// far longer than one large write. Has no effect once the file fills three quarters of its reservation.
-    pub fn write_in_one_run(&mut self) {
-        let size_bytes = self.base.high_water * u64::from(self.base.page_size);
-        self.prefers_growth = size_bytes < self.shared.reserved_bytes / 4 * 3;
     }
 
     /// Returns the txid that the commit will have.

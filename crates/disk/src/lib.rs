@@ -118,8 +118,6 @@ pub trait File: Send + Sync + 'static {
     /// Recovery needs both steps. The previous process may have exited with unsynced writes. Or its sync may
     /// have failed, after which Linux keeps the unwritten pages cached and marks them clean.
     fn sync_and_drop_cache(&self, len: u64) -> io::Result<()>;
-    /// Removes a synced range from the page cache. This affects only speed, and the default suits in-memory files.
-    fn evict(&self, _range: Range<u64>) {}
     /// Takes the whole-file lock (`flock`) that bbolt takes on the database, or fails at once with
     /// `WouldBlock`. It is held until the last reference to this open file goes.
     fn try_lock(&self, kind: LockKind) -> io::Result<()>;
@@ -149,20 +147,9 @@ pub trait Mapping: Send + Sync + 'static {
     /// written while the slice lives. The B+tree's copy-on-write guarantees that.
     fn bytes(&self, offset: u64, len: usize) -> &[u8];
 
-    /// Starts reading a range of bytes into the page cache, without waiting for it. This and the next three methods
-    /// affect only speed, and their defaults suit in-memory files.
+    /// Starts reading a range of bytes into the page cache, without waiting for it. This affects only speed,
+    /// and the default suits in-memory files.
     fn prefetch(&self, _range: Range<u64>) {}
-
-    /// Returns the parts of a range that are known not to be in the page cache, in whole pages.
-    fn uncached(&self, _range: Range<u64>) -> Vec<Range<u64>> {
-        Vec::new()
-    }
-
-    /// Marks a range for eviction before other pages, once memory is short. A later read removes the mark.
-    fn evict_first(&self, _range: Range<u64>) {}
-
-    /// Removes a range from the page cache now.
-    fn evict(&self, _range: Range<u64>) {}
 
     /// Locks each page in RAM once it is read. The default does nothing, which suits in-memory files.
     ///

@@ -54,29 +54,6 @@ impl Reservation {
         }
     }
 
-    /// Implements [`Mapping::uncached`] for a file on a disk.
-    pub(crate) fn absent_pages(&self, range: Range<u64>) -> Vec<Range<u64>> {
-        let range = self.whole_pages(range);
-        let len = (range.end - range.start) as usize;
-        let mut states = vec![0_u8; len.div_ceil(page_size())];
-        // SAFETY: the range lies in the mapping, and `states` has one byte for each of its pages.
-        if unsafe { libc::mincore(self.address(range.start), len, states.as_mut_ptr()) } != 0 {
-            return Vec::new();
-        }
-        let (mut absent, mut start) = (Vec::new(), range.start);
-        for run in states.chunk_by(|one, next| one & 1 == next & 1) {
-            let end = start + (run.len() * page_size()) as u64;
-            absent.extend((run[0] & 1 == 0).then_some(start..end));
-            start = end;
-        }
-        absent
-    }
-
-    /// Implements [`Mapping::evict_first`] for a file on a disk. Needs Linux 5.4.
-    pub(crate) fn deactivate(&self, range: Range<u64>) {
-        self.advise(range, Advice::LinuxCold);
-    }
-
     /// Removes a range from the page tables. It stays cached and readable.
     pub(crate) fn clear_page_tables(&self, range: Range<u64>) {
         self.advise(range, Advice::LinuxDontNeed);

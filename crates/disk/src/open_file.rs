@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use crate::Capacity;
 use crate::mapping::Reservation;
 
 /// Files up to this size are freed at once.
@@ -17,9 +16,7 @@ const SMALL_BYTES: u64 = 16 << 20;
 
 /// Bytes truncated per step, and the pause between steps. A sync of the WAL may queue after the discard of a step.
 const STEP_BYTES: u64 = 2 << 20;
-const PAUSE: Duration = Duration::from_millis(20);
-/// The pause while the disk may soon need the space.
-const URGENT_PAUSE: Duration = Duration::from_millis(5);
+const PAUSE: Duration = Duration::from_millis(5);
 
 /// The pause between two steps of unmapping.
 const UNMAP_PAUSE: Duration = Duration::from_millis(1);
@@ -92,13 +89,8 @@ fn free(file: &fs::File, mut len: u64) {
         if file.set_len(len).is_err() {
             return;
         }
-        thread::sleep(pause(rustix::fs::fstatvfs(file).ok().and_then(Capacity::of), len));
+        thread::sleep(PAUSE);
     }
-}
-
-/// Returns the pause before the next step. It is short unless the disk has room for two more files of `len` bytes.
-fn pause(capacity: Option<Capacity>, len: u64) -> Duration {
-    if capacity.is_some_and(|capacity| capacity.has_room_for(2 * len)) { PAUSE } else { URGENT_PAUSE }
 }
 
 /// Probes with a write lease, which the kernel grants only if the file is not open elsewhere. Always returns
@@ -147,13 +139,6 @@ mod tests {
         while same.metadata().unwrap().len() > 0 {
             thread::sleep(Duration::from_millis(1));
         }
-    }
-
-    #[test]
-    fn space_is_freed_faster_if_the_disk_may_need_it() {
-        let disk = |free_bytes| Some(Capacity { total_bytes: 1000, free_bytes });
-        let pauses = [disk(220), disk(219), None].map(|capacity| pause(capacity, 100));
-        assert_eq!(pauses, [PAUSE, URGENT_PAUSE, URGENT_PAUSE]);
     }
 
     #[test]

@@ -140,12 +140,8 @@ impl File for RealFile {
 
     fn sync_and_drop_cache(&self, len: u64) -> io::Result<()> {
         self.file.sync_data()?;
-        self.evict(0..len);
+        evict(&self.file, 0..len);
         Ok(())
-    }
-
-    fn evict(&self, range: Range<u64>) {
-        evict(&self.file, range);
     }
 
     fn try_lock(&self, kind: LockKind) -> io::Result<()> {
@@ -201,20 +197,6 @@ impl Mapping for RealMapping {
 
     fn prefetch(&self, range: Range<u64>) {
         self.reservation().start_reading(range);
-    }
-
-    fn uncached(&self, range: Range<u64>) -> Vec<Range<u64>> {
-        self.reservation().absent_pages(range)
-    }
-
-    fn evict_first(&self, range: Range<u64>) {
-        self.reservation().deactivate(range);
-    }
-
-    fn evict(&self, range: Range<u64>) {
-        // The kernel keeps pages that are mapped.
-        self.reservation().clear_page_tables(range.clone());
-        evict(&self.file, range);
     }
 
     fn lock_memory(&self) -> io::Result<()> {
@@ -313,15 +295,8 @@ mod tests {
         file.write_at(b"one", 0).unwrap();
         file.set_len(16 << 20).unwrap();
         let mapping = file.map(32 << 20).unwrap();
-        let hole = 8 << 20..9 << 20;
-        assert_eq!(mapping.uncached(hole.start + 1..hole.end - 1), [hole]);
-        assert_eq!(mapping.bytes(0, 3), b"one");
-        assert_eq!(mapping.uncached(0..3), []);
         for range in [0..0, 1..2, 5..u64::MAX, 1 << 40..1 << 41] {
-            mapping.uncached(range.clone());
-            mapping.prefetch(range.clone());
-            mapping.evict_first(range.clone());
-            mapping.evict(range);
+            mapping.prefetch(range);
         }
         assert_eq!(mapping.bytes(0, 3), b"one");
     }

@@ -94,7 +94,7 @@ fn copy_and_replace(db: &Db, file: &Path, copy: &Path) -> Result<Sizes, DefragEr
         let progress = Progress::of("defragmenting", tx.size());
         let mut report_progress = |now: bolt::copy::Progress| {
             progress.set(now.written_bytes);
-            ControlFlow::Continue(bolt::copy::Slice::Long)
+            ControlFlow::Continue(())
         };
         bolt::copy::compact_into(&tx, target.as_ref(), &mut report_progress)
             .map_err(DefragError::Database)?;

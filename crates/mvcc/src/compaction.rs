@@ -100,39 +100,11 @@ impl CompactionJob {
         &self.garbage[start..self.done]
     }
 
-    /// Returns how many of the next `limit` records lie in at most `places` separate places of the file. Each
-    /// place costs a read and a write, however many records it holds.
-    pub fn count_within(&self, limit: usize, places: usize) -> usize {
-        /// Records this close in the history probably share a page.
-        const NEAR: u64 = 4;
-        let is_near = |one: &RecordKey, next: &RecordKey| {
-            let (one, next) = (one.revision, next.revision);
-            let subs = if one.main == next.main { next.sub - one.sub } else { next.sub };
-            next.main.get() - one.main.get() + u64::from(subs) <= NEAR
-        };
-        let upcoming = &self.garbage[self.done..][..limit.min(self.remaining())];
-        upcoming.chunk_by(is_near).take(places).map(<[_]>::len).sum()
-    }
-
     pub fn remaining(&self) -> usize {
         self.garbage.len() - self.done
     }
 
     pub fn is_done(&self) -> bool {
         self.remaining() == 0
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn neighbouring_records_count_as_one_place() {
-        let key = |(main, sub)| RecordKey::put(RevisionPair::new(Revision::new(main).unwrap(), sub));
-        let garbage = [(2, 7), (3, 0), (5, 1), (5, 90), (70, 0), (71, 0)].map(key).to_vec();
-        let job = CompactionJob { revision: Revision::MAX, garbage, done: 0 };
-        assert_eq!([1, 2, 3, 4].map(|places| job.count_within(100, places)), [3, 4, 6, 6]);
-        assert_eq!(job.count_within(2, 3), 2);
     }
 }

@@ -52,6 +52,11 @@ impl Sizes {
         self.index.get(key).map(|entry| KeySizes { entry, compact_revision: self.compact_revision })
     }
 
+    /// Visits the revision and the size of every tombstone that the index holds, compacted or not.
+    pub fn tombstones(&self, visit: &mut dyn FnMut(Revision, u32)) {
+        self.index.tombstones(visit);
+    }
+
     /// Visits the keys that were put or deleted after revision `after`, in key order, until `visit` breaks.
     pub fn walk_changed<'s>(
         &'s self,

@@ -11,7 +11,7 @@ use membership::{ClusterId, Member, MemberId};
 use parking_lot::Mutex;
 use prometheus::Registry;
 use raft::Message;
-use server::{Asked, HashKvAnswer, Network, RemoteCluster, RemoteVersion, Server, SnapshotReader};
+use server::{Activity, Asked, HashKvAnswer, Network, RemoteCluster, RemoteVersion, Server, SnapshotReader};
 use tokio::runtime::Builder;
 use tokio::sync::watch;
 
@@ -176,6 +176,10 @@ impl Network for PeerNetwork {
 
     fn ask_low_disk(&self, url: &str, limit: Duration) -> Asked<bool> {
         self.spawn_request(limit, requests::yes_or_no(self.local.clone(), url.to_owned(), "/kelson/low-disk"))
+    }
+
+    fn ask_activity(&self, url: &str, limit: Duration) -> Asked<Activity> {
+        self.spawn_request(limit, requests::activity(self.local.clone(), url.to_owned()))
     }
 
     fn ask_promote(

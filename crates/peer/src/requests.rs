@@ -12,7 +12,7 @@ use prost::Message;
 use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest};
 use proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use serde::Deserialize;
-use server::{AskError, HashKvAnswer, RemoteCluster, RemoteVersion};
+use server::{Activity, AskError, HashKvAnswer, RemoteCluster, RemoteVersion};
 
 use crate::body::Body;
 use crate::hash_kv::{HashKvJson, HashKvRequestJson};
@@ -112,6 +112,11 @@ pub async fn yes_or_no(local: Arc<Local>, url: String, path: &'static str) -> Re
         b"false" => Ok(false),
         _ => Err(AskError::Malformed("neither true nor false".to_owned())),
     }
+}
+
+pub async fn activity(local: Arc<Local>, url: String) -> Result<Activity, AskError> {
+    let body = get(&local, &url, "/kelson/activity").await?;
+    Activity::from_name(&body).ok_or_else(|| AskError::Malformed("unknown activity".to_owned()))
 }
 
 pub async fn promote(

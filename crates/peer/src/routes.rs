@@ -73,7 +73,8 @@ pub async fn respond(
         "/leases" => renew(local, request).await,
         "/leases/internal" => lease_times(local, request).await,
         "/downgrade/enabled" => downgrade_enabled(local, &request).await,
-        "/kelson/low-disk" => low_disk(local, &request),
+        "/kelson/low-disk" => plain_text(&request, local.server().is_low_on_disk()),
+        "/kelson/activity" => plain_text(&request, local.server().activity().name()),
         "/version" => version(local, &request),
         path if path.starts_with("/raft/stream/") => open_stream(local, peers, &request, takeover).await,
         path if path.starts_with("/members/promote/") => promote(local, &request).await,
@@ -343,11 +344,11 @@ async fn promote_for(local: &Local, id: MemberId, token: Option<&HeaderValue>) -
     server.member_promote(id, token).await
 }
 
-fn low_disk(local: &Local, request: &Request<Incoming>) -> Response<Body> {
+fn plain_text(request: &Request<Incoming>, answer: impl ToString) -> Response<Body> {
     if request.method() != Method::GET {
         return method_not_allowed("GET");
     }
-    Response::new(Body::from(local.server().is_low_on_disk().to_string()))
+    Response::new(Body::from(answer.to_string()))
 }
 
 async fn downgrade_enabled(local: &Local, request: &Request<Incoming>) -> Response<Body> {

@@ -33,6 +33,7 @@ pub use requests::leases::{LeaseKeys, LeaseTimes};
 pub use requests::members::JoinAs;
 pub use requests::reads::ReadMode;
 pub use requests::server::Server;
+pub use space::Activity;
 pub use stages::low_priority;
 pub use state::answers::HashKvAnswer;
 pub use state::clock::Clock;

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use lease::LeaseId;
 use membership::{ClusterId, Member, MemberId, Version};
 use raft::Message;
+use space::Activity;
 
 use crate::state::answers::HashKvAnswer;
 use crate::state::image::SnapshotReader;
@@ -58,6 +59,9 @@ pub trait Network: Send + Sync + 'static {
 
     /// Asks whether the member's disk is nearly full: `GET /kelson/low-disk`. Go's etcd answers with an error.
     fn ask_low_disk(&self, url: &str, limit: Duration) -> Asked<bool>;
+
+    /// Asks for the member's maintenance: `GET /kelson/activity`. Go's etcd answers with an error.
+    fn ask_activity(&self, url: &str, limit: Duration) -> Asked<Activity>;
 
     /// Asks the leader to promote a learner, authorised by the client's `token`. Returns the new member list.
     /// Source: `POST /members/promote/<id>`.
@@ -172,6 +176,10 @@ impl Network for NoNetwork {
     }
 
     fn ask_low_disk(&self, _: &str, _: Duration) -> Asked<bool> {
+        no_network()
+    }
+
+    fn ask_activity(&self, _: &str, _: Duration) -> Asked<Activity> {
         no_network()
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use disk::mem::{Fault, FaultPoint};
-use disk::{Capacity, Disk, MemDisk, OpenMode};
+use disk::{Disk, MemDisk, OpenMode};
 use lease::LeaseId;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
@@ -111,45 +111,6 @@ fn writes_during_a_defragmentation_reach_the_file_and_the_copy() {
         assert_eq!(leases, [LeaseId(3), LeaseId(9)]);
         stop(member);
     });
-}
-
-/// Writes values of 800 bytes in one transaction, and waits until they are in the file.
-async fn fold_puts(server: &Server, keys: impl Iterator<Item = usize>) {
-    let success = keys.map(|at| RequestOp { request: Some(Request::RequestPut(put(at, 800))) }).collect();
-    server.txn(TxnRequest { success, ..TxnRequest::default() }).await.unwrap();
-    server.hash().await.unwrap();
-}
-
-#[test]
-fn writes_beside_a_defragmentation_avoid_scattered_pages_only_if_the_disk_has_room() {
-    // A disk of this size is low below 10 MiB, and the file has about 2 MiB.
-    for (free_mib, should_grow) in [(100, true), (12, false)] {
-        runtime().block_on(async {
-            let disk = MemDisk::new();
-            disk.report_capacity(Some(Capacity { total_bytes: 500 << 20, free_bytes: free_mib << 20 }));
-            let (gated, gate) = GatedDisk::new(disk);
-            let member = start(gated).await;
-            let server = member.server.clone();
-            // Free short runs of pages all over the file.
-            for step in [1, 2] {
-                for first in (0..1280).step_by(128) {
-                    fold_puts(&server, (first..first + 128).filter(|at| at / 16 % step == 0)).await;
-                }
-            }
-            let revision = server.view().revision().to_wire();
-            server.compact(CompactionRequest { revision, physical: true }).await.unwrap();
-
-            let defragmenting = server.clone();
-            let defragmenting = tokio::spawn(async move { defragmenting.defragment().await });
-            gate.wait_for_arrival();
-            let before = server.file().size();
-            fold_puts(&server, 0..128).await;
-            assert_eq!(server.file().size() > before, should_grow, "{free_mib} MiB free");
-            gate.open();
-            defragmenting.await.unwrap().unwrap();
-            stop(member);
-        });
-    }
 }
 
 #[test]

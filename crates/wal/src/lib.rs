@@ -41,7 +41,7 @@ pub use directory::check_vacant;
 pub use error::{Damage, Error, Evidence};
 pub use name::SegmentName;
 pub use open::{Recovered, Recovery, Repair};
-pub use prepare::Preparation;
+pub use prepare::{Preparation, Reserving};
 pub use probe::{Presence, discard_unborn, probe, sync_and_drop_cache};
 pub use purge::purge;
 pub use read::{ReadLog, read, valid_snapshots};

@@ -22,6 +22,15 @@ pub(crate) enum Next {
     Ready(Preparation),
 }
 
+/// Whether the log takes disk space before it needs it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reserving {
+    /// The whole current segment, and from its middle on a spare one.
+    Segments,
+    /// A new segment is a sparse file, which takes space as it is written.
+    Nothing,
+}
+
 /// A file being filled with zeros to become the next segment. Call [`Preparation::step`] on any thread until
 /// it is done, then pass it to [`Wal::finish_preparation`].
 ///
@@ -52,6 +61,8 @@ impl Preparation {
     }
 
     pub(crate) fn discard(self, disk: &dyn Disk) -> Result<(), Error> {
+        // A large file that is only removed returns its space slowly.
+        self.file.set_len(0).context("shorten", &self.path)?;
         disk.remove_file(&self.path).context("remove", &self.path)
     }
 
@@ -61,17 +72,42 @@ impl Preparation {
 }
 
 impl Wal {
-    /// Starts preparing the next segment. Returns `None` if one is ready or in progress. Preparation is
-    /// optional: without it, the log reserves the space and zeroes it while appending.
+    /// Starts preparing the next segment. Returns `None` if one is ready or in progress, or if the log
+    /// reserves nothing. Preparation is optional: without it, the log reserves the space and zeroes it while appending.
     pub fn start_preparation(&mut self) -> Result<Option<Preparation>, Error> {
         match self.next {
             Next::UnderWay | Next::Ready(_) => Ok(None),
+            Next::None if self.reserving == Reserving::Nothing => Ok(None),
             Next::None => {
-                let preparation = self.begin_next_file()?;
+                let preparation = self.begin_next_file(Reserving::Segments)?;
                 self.next = Next::UnderWay;
                 Ok(Some(preparation))
             }
         }
+    }
+
+    /// Sets whether space is reserved from now on. [`Reserving::Nothing`] removes a spare segment that is ready.
+    pub fn set_reserving(&mut self, reserving: Reserving) -> Result<(), Error> {
+        self.reserving = reserving;
+        match std::mem::take(&mut self.next) {
+            Next::Ready(spare) if reserving == Reserving::Nothing => return spare.discard(&*self.disk),
+            other => self.next = other,
+        }
+        Ok(())
+    }
+
+    pub fn segment_bytes(&self) -> u64 {
+        self.options.segment_bytes
+    }
+
+    /// Returns the disk space that the spare segment holds.
+    pub fn spare_bytes(&self) -> u64 {
+        if matches!(self.next, Next::None) { 0 } else { self.options.segment_bytes }
+    }
+
+    /// Returns the reserved space that is left in the current segment.
+    pub fn tail_room_bytes(&self) -> u64 {
+        if self.is_tail_reserved { self.options.segment_bytes.saturating_sub(self.offset) } else { 0 }
     }
 
     /// Returns whether it is time to prepare the next segment. Doing so earlier would waste work in
@@ -92,9 +128,8 @@ impl Wal {
         preparation.discard(&*self.disk)
     }
 
-    /// Creates a file and reserves a segment's space. Removes it if that fails, to release any partial
-    /// reservation.
-    pub(crate) fn begin_next_file(&self) -> Result<Preparation, Error> {
+    /// Creates a file of a segment's length. Removes it if that fails, to release any partial reservation.
+    pub(crate) fn begin_next_file(&self, reserving: Reserving) -> Result<Preparation, Error> {
         // Try several names: a preparation may be in progress while `cut` needs a file at once.
         for number in 0..3 {
             let path = unfinished_path(&self.dir, number);
@@ -103,7 +138,11 @@ impl Wal {
                 opened => {
                     let file = opened.context("create", &path)?;
                     let segment_bytes = self.options.segment_bytes;
-                    if let Err(error) = file.allocate(segment_bytes) {
+                    let sized = match reserving {
+                        Reserving::Segments => file.allocate(segment_bytes),
+                        Reserving::Nothing => file.set_len(segment_bytes),
+                    };
+                    if let Err(error) = sized {
                         self.disk.remove_file(&path).ok();
                         return Err(error).context("allocate", &path);
                     }

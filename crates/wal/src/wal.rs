@@ -11,7 +11,7 @@ use raft::{Entry, HardState, Index};
 use crate::directory::{check_vacant, remove_unfinished, sync_names, unfinished_path};
 use crate::error::{Context, Error};
 use crate::name::SegmentName;
-use crate::prepare::{Next, Preparation};
+use crate::prepare::{Next, Reserving};
 use crate::read::OpenSegment;
 use crate::record::{Encoder, SnapshotRecord};
 
@@ -57,6 +57,9 @@ pub struct Wal {
     encoder: Encoder,
     must_sync: bool,
     pub(crate) next: Next,
+    /// Whether the last segment had its space reserved. Assumed of a segment that was found at the start.
+    pub(crate) is_tail_reserved: bool,
+    pub(crate) reserving: Reserving,
     /// A write or sync failed, so the content of the last segment is unknown.
     failed: bool,
 }
@@ -128,6 +131,8 @@ impl Wal {
             encoder: Encoder::new(opened.crc),
             must_sync: false,
             next: Next::None,
+            is_tail_reserved: true,
+            reserving: Reserving::Segments,
             failed: false,
         }
     }
@@ -314,14 +319,19 @@ impl Wal {
     }
 
     fn take_next_file(&mut self) -> Result<(Arc<dyn File>, PathBuf, u64), Error> {
+        self.is_tail_reserved = true;
         match std::mem::replace(&mut self.next, Next::None) {
-            Next::Ready(ready) => Ok(ready.into_file()),
-            other => {
-                self.next = other;
-                let Preparation { file, path, .. } = self.begin_next_file()?;
-                Ok((file, path, 0))
+            Next::Ready(ready) => return Ok(ready.into_file()),
+            other => self.next = other,
+        }
+        if self.reserving == Reserving::Segments {
+            match self.begin_next_file(Reserving::Segments) {
+                Err(Error::Io { source, .. }) if disk::is_full(&source) => {}
+                reserved => return Ok(reserved?.into_file()),
             }
         }
+        self.is_tail_reserved = false;
+        Ok(self.begin_next_file(Reserving::Nothing)?.into_file())
     }
 }
 

@@ -32,9 +32,7 @@ mod results;
 mod rows;
 mod server;
 mod socket;
-mod store10g;
 mod targets;
-mod turns;
 mod work;
 
 use std::path::{Path, PathBuf};
@@ -130,7 +128,6 @@ fn run_row(name: &str, plan: &Plan) -> Result<Run, Failure> {
         "etcdctl" => etcdctl::run(plan, homes[0]),
         "maintenance" => maintenance::run(plan, homes[0]),
         "million" => million::run(plan, homes[0]),
-        store10g::ROW => store10g::run(plan, homes[0]),
         overload::ROW => overload::run(plan, homes[0]),
         "build" => first_build::run(plan, homes[0]),
         "catch-up" => catch_up::run(plan, &homes),

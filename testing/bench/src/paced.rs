@@ -14,7 +14,7 @@ use crate::socket::{Endpoint, PATIENCE};
 use crate::work::Repeated;
 
 const PUTS_PER_SECOND: u64 = 10_000;
-pub const CONNECTIONS: usize = 10;
+const CONNECTIONS: usize = 10;
 /// Further puts are skipped. An unbounded backlog would slow the maintenance of an overloaded server many times over.
 const MAX_PENDING: u32 = 1_000;
 /// The puts that are due are sent at this interval.
@@ -33,14 +33,6 @@ pub struct Puts {
 }
 
 impl Puts {
-    pub fn add(&mut self, other: &Puts) {
-        self.latencies.add(&other.latencies);
-        self.longest = self.longest.max(other.longest);
-        self.scheduled += other.scheduled;
-        self.skipped += other.skipped;
-        self.refused += other.refused;
-    }
-
     /// Fails if no put succeeded, because the latencies would then be those of errors.
     pub fn verify_some_passed(&self) -> Result<(), Failure> {
         if self.refused > 0 && (self.refused + self.skipped) as usize == self.scheduled {
@@ -50,10 +42,6 @@ impl Puts {
     }
 }
 
-pub fn margin(plan: &Plan) -> Duration {
-    Duration::from_millis(plan.sized(MARGIN_MS))
-}
-
 /// Makes one maintenance call beside paced puts, and measures both.
 pub fn puts_beside(
     mut call: &Repeated,
@@ -61,7 +49,7 @@ pub fn puts_beside(
     endpoint: &Endpoint,
     puts: &mut impl Work,
 ) -> Result<Figures, Failure> {
-    let margin = margin(plan);
+    let margin = Duration::from_millis(plan.sized(MARGIN_MS));
     let mut caller = Pool::open(endpoint, 1)?;
     let (slice, puts) = puts_during(endpoint, puts, plan.sized(PUTS_PER_SECOND), move || {
         std::thread::sleep(margin);
@@ -80,7 +68,7 @@ pub fn puts_beside(
 }
 
 /// Sends paced puts while another thread runs `job`.
-pub fn puts_during<T: Send>(
+fn puts_during<T: Send>(
     endpoint: &Endpoint,
     puts: &mut impl Work,
     per_second: u64,
@@ -95,12 +83,12 @@ pub fn puts_during<T: Send>(
     })
 }
 
-pub fn join<T>(job: ScopedJoinHandle<'_, Result<T, Failure>>) -> Result<T, Failure> {
+fn join<T>(job: ScopedJoinHandle<'_, Result<T, Failure>>) -> Result<T, Failure> {
     job.join().map_err(|_| Failure("the job beside the puts panicked".to_owned()))?
 }
 
 /// Sends puts until `is_done`, and waits for all responses. Latency runs from the time at which a put was due.
-pub fn send_until(
+fn send_until(
     pool: &mut Pool,
     puts: &mut impl Work,
     per_second: u64,

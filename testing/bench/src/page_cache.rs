@@ -27,15 +27,6 @@ pub fn evict(folder: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Evicts the files of a running server, except for the pages that it has mapped.
-pub fn evict_unmapped(folder: &Path) -> Result<(), Failure> {
-    // The server may remove a file meanwhile.
-    for file in files(folder)?.iter().filter_map(|path| File::open(path).ok()) {
-        fadvise(&file, 0, None, Advice::DontNeed)?;
-    }
-    Ok(())
-}
-
 /// Reads all files.
 pub fn warm(folder: &Path) -> Result<(), Failure> {
     for path in files(folder)? {

@@ -178,16 +178,6 @@ impl Server {
         Ok(fs::read_to_string(format!("/proc/{}/{name}", self.process.id()))?)
     }
 
-    /// Adds the server's exit status, if it has exited, and the end of its log to `problem`.
-    pub fn explain(&mut self, problem: Failure) -> Failure {
-        let exit = self.process.ensure_running().err().map_or(String::new(), |exit| format!("; {exit}"));
-        self.process.failure(format!("{problem}{exit}"))
-    }
-
-    pub fn signal(&self, signal: Signal) -> Result<(), Failure> {
-        self.process.signal(signal)
-    }
-
     pub fn stop(&mut self) -> Result<(), Failure> {
         self.process.stop(Signal::TERM).map(drop)
     }

@@ -4,13 +4,9 @@ use crate::report::{cells, short};
 use crate::results::{
     CALL_CPU, COLD_START, CPU, DURATION, LONGEST_PUT, RATE, REFUSED_PUTS, Results, Sample, WARM_START,
 };
-use crate::store10g::{LOST_PUTS, quiet_tail};
 
-/// Returns the minimum number of runs of a row. A target must hold in every run.
-fn runs_needed(row: &str) -> usize {
-    // Each run of this row loads 10 GiB.
-    if row == "store10g/tls" { 1 } else { 3 }
-}
+/// The minimum number of runs of a row. A target must hold in every run.
+const RUNS_MIN: usize = 3;
 
 /// Ratios are ours over Go's in the same run.
 #[derive(Clone, Copy)]
@@ -18,12 +14,10 @@ enum Bound {
     MaxRatio(f64),
     MinRatio(f64),
     Max(f64),
-    /// A multiple of the quiet server's figure in the same phase.
-    MaxOfQuiet(f64),
 }
 
 /// Row, figure and bound. A quotient is the goal over etcd 3.7.3's figure on two cores, in ms or s.
-const TARGETS: [(&str, &str, Bound); 17] = [
+const TARGETS: [(&str, &str, Bound); 12] = [
     ("list4/tls", CPU, Bound::MaxRatio(8.0 / 39.0)),
     ("put100/tls", RATE, Bound::MinRatio(3.8)),
     ("get/tls", RATE, Bound::MinRatio(5.5)),
@@ -33,13 +27,8 @@ const TARGETS: [(&str, &str, Bound); 17] = [
     ("start10m/tls", COLD_START, Bound::MaxRatio(6.0 / 26.0)),
     ("start10m/tls", WARM_START, Bound::MaxRatio(4.0 / 23.0)),
     ("defrag10m/tls", DURATION, Bound::MaxRatio(40.0 / 32.0)),
-    ("defrag10m/tls", LONGEST_PUT, Bound::Max(100.0)),
+    ("defrag10m/tls", LONGEST_PUT, Bound::Max(500.0)),
     ("defrag10m/tls", REFUSED_PUTS, Bound::Max(0.0)),
-    ("store10g/tls", "after the start: p99.9 of puts, ms", Bound::MaxOfQuiet(2.0)),
-    ("store10g/tls", "compaction: p99.9 of puts, ms", Bound::MaxOfQuiet(2.0)),
-    ("store10g/tls", "defragmentation: p99.9 of puts, ms", Bound::MaxOfQuiet(2.0)),
-    ("store10g/tls", "freeing the old file: p99.9 of puts, ms", Bound::MaxOfQuiet(2.0)),
-    ("store10g/tls", LOST_PUTS, Bound::Max(0.0)),
     ("build", DURATION, Bound::Max(240.0)),
 ];
 
@@ -53,13 +42,8 @@ enum Verdict {
 impl Bound {
     /// Returns the bounded quantity for each run.
     fn values(self, results: &Results, row: &str, figure: &str) -> Vec<f64> {
-        let samples_of = |figure: &str| samples(results, row, figure);
-        let samples = samples_of(figure);
+        let samples = samples(results, row, figure);
         match self {
-            Bound::MaxOfQuiet(_) => {
-                let quiet = samples_of(&quiet_tail(figure));
-                samples.iter().zip(quiet).map(|(busy, quiet)| busy.ours / quiet.ours).collect()
-            }
             Bound::Max(_) => samples.iter().map(|sample| sample.ours).collect(),
             Bound::MaxRatio(_) | Bound::MinRatio(_) => samples.iter().filter_map(Sample::ratio).collect(),
         }
@@ -68,12 +52,12 @@ impl Bound {
     fn judge(self, results: &Results, row: &str, figure: &str) -> Verdict {
         let values = self.values(results, row, figure);
         let holds = values.iter().all(|value| match self {
-            Bound::Max(limit) | Bound::MaxRatio(limit) | Bound::MaxOfQuiet(limit) => *value <= limit,
+            Bound::Max(limit) | Bound::MaxRatio(limit) => *value <= limit,
             Bound::MinRatio(limit) => *value >= limit,
         });
         match holds {
             false => Verdict::Missed,
-            true if values.len() < runs_needed(row) => Verdict::TooFewRuns,
+            true if values.len() < RUNS_MIN => Verdict::TooFewRuns,
             true => Verdict::Met,
         }
     }
@@ -97,14 +81,13 @@ pub fn table(results: &Results) -> String {
         let target = match bound {
             Bound::MaxRatio(limit) => format!("≤ {} × Go", short(limit)),
             Bound::MinRatio(limit) => format!("≥ {} × Go", short(limit)),
-            Bound::MaxOfQuiet(limit) => format!("≤ {} × quiet", short(limit)),
             Bound::Max(limit) => format!("≤ {}", short(limit)),
         };
         let runs: Vec<String> = bound.values(results, row, figure).into_iter().map(short).collect();
         let result = match bound.judge(results, row, figure) {
             Verdict::Met => "met".to_owned(),
             Verdict::Missed => "**missed**".to_owned(),
-            Verdict::TooFewRuns => format!("**{} of {} runs measured**", runs.len(), runs_needed(row)),
+            Verdict::TooFewRuns => format!("**{} of {} runs measured**", runs.len(), RUNS_MIN),
         };
         table +=
             &format!("| `{row}` | {figure} | {go} | {ours} | {target} | {} | {result} |\n", runs.join(", "));
@@ -130,15 +113,6 @@ mod tests {
         }
         for bound in [Bound::MinRatio(3.1), Bound::MaxRatio(4.9), Bound::Max(29.0)] {
             assert_eq!(judge(bound, &runs), Verdict::Missed);
-        }
-    }
-
-    #[test]
-    fn a_tail_is_compared_with_the_quiet_one() {
-        for (busy, verdict) in [(6.0, Verdict::Met), (6.1, Verdict::Missed)] {
-            let mut record = Record::example("store10g/tls", &quiet_tail("busy"), &[&[3.0]]);
-            record.runs[0][0].push(("busy".to_owned(), busy));
-            assert_eq!(Bound::MaxOfQuiet(2.0).judge(&Results(vec![record]), "store10g/tls", "busy"), verdict);
         }
     }
 

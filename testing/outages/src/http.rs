@@ -6,6 +6,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use support::failure::Outcome;
 
 const PUT: (&str, &str) = ("POST /v3/kv/put", r#"{"key":"aw==","value":"dg=="}"#);
@@ -24,6 +26,31 @@ pub fn request(port: u16, target: &str, body: &str) -> Outcome<String> {
 
 pub fn can_write(port: u16) -> bool {
     request(port, PUT.0, PUT.1).is_ok_and(|response| response.contains("\"revision\""))
+}
+
+pub fn can_read(port: u16) -> bool {
+    request(port, RANGE.0, RANGE.1).is_ok_and(|response| response.contains("\"revision\""))
+}
+
+/// Sends a request to `/v3/kv/METHOD`, and returns the revision of its response. `None` means a refusal.
+pub fn call(port: u16, method: &str, body: &str) -> Outcome<Option<u64>> {
+    let response = request(port, &format!("POST /v3/kv/{method}"), body)?;
+    let revision = response.split_once(r#""revision":""#).and_then(|(_, rest)| rest.split('"').next());
+    Ok(revision.and_then(|revision| revision.parse().ok()))
+}
+
+/// Puts values of about `value_bytes` in one transaction. Returns whether it was accepted.
+pub fn put_all(port: u16, keys: impl IntoIterator<Item = String>, value_bytes: usize) -> Outcome<bool> {
+    let value = "dnZ2".repeat(value_bytes.div_ceil(3));
+    let put = |key| format!(r#"{{"request_put":{{"key":"{}","value":"{value}"}}}}"#, STANDARD.encode(key));
+    let puts: Vec<String> = keys.into_iter().map(put).collect();
+    Ok(call(port, "txn", &format!(r#"{{"success":[{}]}}"#, puts.join(",")))?.is_some())
+}
+
+/// Discards all history, and waits until it has left the database file. Returns whether that succeeded.
+pub fn compact_all(port: u16) -> Outcome<bool> {
+    let Some(revision) = call(port, "range", RANGE.1)? else { return Ok(false) };
+    Ok(call(port, "compaction", &format!(r#"{{"revision":{revision},"physical":true}}"#))?.is_some())
 }
 
 /// Clients that keep writing, reading and probing a member, until this value is dropped.

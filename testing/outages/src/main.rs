@@ -8,6 +8,7 @@ mod beside_etcd;
 mod callers;
 mod certificates;
 mod damage;
+mod defrag;
 mod disks;
 mod evidence;
 mod http;
@@ -18,6 +19,7 @@ mod peers;
 mod remedy;
 mod space;
 mod starts;
+mod volume;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -32,6 +34,7 @@ const SCENARIOS: &[&[Scenario]] = &[
     callers::SCENARIOS,
     certificates::SCENARIOS,
     damage::SCENARIOS,
+    defrag::SCENARIOS,
     disks::SCENARIOS,
     lost_data::SCENARIOS,
     machines::SCENARIOS,

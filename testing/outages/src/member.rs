@@ -26,8 +26,6 @@ pub struct Member {
     pub peer_url: String,
     /// Flags for the next start. Later ones override earlier ones.
     pub flags: Vec<String>,
-    /// If set, each start mounts an empty tmpfs of this size as the data directory, in a new mount namespace.
-    pub disk_bytes: Option<u64>,
     /// If not empty, a command line that each start appends the program to.
     pub launcher: Vec<String>,
     process: Option<Process>,
@@ -51,7 +49,6 @@ pub fn plan<const N: usize>(site: &Site, peer_scheme: &str) -> Outcome<[Member; 
             port: client_ports[n],
             peer_url,
             flags: vec![],
-            disk_bytes: None,
             launcher: vec![],
             process: None,
         }
@@ -117,17 +114,10 @@ impl Member {
     }
 
     fn etcd_command(&self) -> Command {
-        const MOUNT_AND_RUN: &str =
-            r#"mkdir -p data && mount -t tmpfs -o "size=$0,mode=700" none data && exec "$@""#;
         let etcd = self.site.programs.join("etcd");
-        if let [launcher, arguments @ ..] = &self.launcher[..] {
-            let mut command = Command::new(launcher);
-            command.args(arguments).arg(etcd);
-            return command;
-        }
-        let Some(bytes) = self.disk_bytes else { return Command::new(etcd) };
-        let mut command = Command::new("unshare");
-        command.args(["--mount", "sh", "-c", MOUNT_AND_RUN, &bytes.to_string()]).arg(etcd);
+        let [launcher, arguments @ ..] = &self.launcher[..] else { return Command::new(etcd) };
+        let mut command = Command::new(launcher);
+        command.args(arguments).arg(etcd);
         command
     }
 

@@ -1,26 +1,29 @@
 //! A lack of space: the reserve above the quota, the NOSPACE alarm, and a nearly full disk.
 
-use std::fs::{self, File};
-use std::process::Command;
-
-use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 use serde_json::Value;
 use support::failure::{Outcome, fail};
-use support::needs;
 
+use crate::beside_etcd::{Service, compare};
 use crate::evidence::{Condition, READ_ONLY, expect_parts};
 use crate::member::{Member, WAIT, cluster, plan, start_all};
+use crate::volume::Volume;
 use crate::{Scenario, Site, http, remedy};
 
-pub const SCENARIOS: &[Scenario] =
-    &[("reserve", reserve), ("quota", quota), ("quota-as-etcd", quota_as_etcd), ("low-disk", low_disk)];
+pub const SCENARIOS: &[Scenario] = &[
+    ("reserve", reserve),
+    ("quota", quota),
+    ("quota-as-etcd", quota_as_etcd),
+    ("delete-the-flood", |site| compare(site, Service::Right, delete_the_flood)),
+    ("low-disk", |site| on_volumes(site, low_disk)),
+    ("root-reserve", |site| on_volumes(site, root_reserve)),
+    ("full-volume", |site| on_volumes(site, full_volume)),
+];
 
 const RESERVE: Condition = Condition("Reserve", "new keys are refused");
 const LOW_DISK: Condition = Condition("LowDisk", "disk is nearly full");
 const SPACE_EXCEEDED: &str = "etcdserver: mvcc: database space exceeded";
 const EVENTS: &str = "/registry/events/default/";
-/// Room for two log segments and a small database file.
-const DISK_BYTES: u64 = 256 << 20;
+const MIB: u64 = 1 << 20;
 
 fn reserve(site: &Site) -> Outcome {
     let [mut a] = cluster(site, &["--quota-backend-bytes=4194304"])?;
@@ -69,50 +72,81 @@ fn raise_alarm(member: &mut Member) -> Outcome<String> {
     member.suffers(READ_ONLY, &facts)
 }
 
-fn low_disk(site: &Site) -> Outcome {
-    if needs::or_skip("a mount namespace for low-disk", can_mount()).is_none() {
-        return Ok(());
+/// The tombstones of long keys with short values take as much room as the keys did.
+fn delete_the_flood(site: &Site) -> Outcome<Service> {
+    let [a] = cluster(site, &["--quota-backend-bytes=1000000"])?;
+    for first in (0..100_000).step_by(50) {
+        let keys = (first..first + 50).map(|n| format!("{EVENTS}{n:0200}"));
+        if !http::put_all(a.port, keys, 1)? {
+            break;
+        }
     }
+    a.run(&format!("etcdctl del --prefix {EVENTS}"))?;
+    // A snapshot waits until the tombstones are in the database file.
+    a.run("etcdctl snapshot save saved.db")?;
+    Ok(Service::right_if((0..3).all(|_| http::can_write(a.port))))
+}
+
+fn on_volumes(site: &Site, situation: fn(&Site) -> Outcome<Service>) -> Outcome {
+    if Volume::is_possible() { compare(site, Service::Right, situation) } else { Ok(()) }
+}
+
+/// The leader's disk is low, and later the majority depends on that member.
+fn low_disk(site: &Site) -> Outcome<Service> {
     let mut members = plan(site, "http")?;
-    members[0].disk_bytes = Some(DISK_BYTES);
+    let volume = Volume::in_memory(&members[0].data_dir(), 256 * MIB)?;
     start_all(&mut members)?;
-    let [mut a, mut b, mut c] = members;
+    let [mut a, b, mut c] = members;
     let (id, endpoints) = (a.id_of(&a)?, [&a, &b, &c].map(Member::client_url).join(","));
     a.run(&format!("etcdctl move-leader {id} --endpoints={endpoints}"))?;
     let own_id = status(&a)?["header"]["member_id"].take();
 
-    let ballast = format!("/proc/{}/root{}/ballast", a.process().id(), a.data_dir().display());
-    leave_free(&ballast, DISK_BYTES * 3 / 200)?;
-    a.suffers(LOW_DISK, &["df -h"])?;
-    WAIT.until("another leader", || {
-        status(&a).map(|status| status["leader"].as_u64().filter(|id| own_id != *id))
-    })?;
-    refuses_only_new_keys(&a)?;
-    b.run("etcdctl put through-b value")?;
-    expect_no_alarm(&a)?;
-
-    // Now the majority needs the member with the full disk.
+    volume.leave_free(4 * MIB)?;
+    if site.is_kelson() {
+        a.suffers(LOW_DISK, &["df -h"])?;
+        WAIT.until("another leader", || {
+            status(&a).map(|status| status["leader"].as_u64().filter(|id| own_id != *id))
+        })?;
+    }
+    let mut is_served = a.run("etcdctl put first value").is_ok();
     c.kill();
-    b.shows(READ_ONLY, &["NOSPACE"])?;
-    expect_parts(&b.run("etcdctl alarm list")?.stdout, &[&format!("memberID:{own_id} alarm:NOSPACE")])?;
-    expect_refusal(&b, "etcdctl put through-b again")?;
-
-    fs::remove_file(ballast)?;
-    a.recovers(LOW_DISK)?;
-    b.recovers(READ_ONLY)?;
-    a.run("etcdctl put new value").map(drop)
+    if site.is_kelson() {
+        a.wait_for_metric("PeerUnreachable", 1)?;
+    }
+    is_served &= a.run("etcdctl put second value").is_ok() && b.run("etcdctl put third value").is_ok();
+    expect_no_alarm(&a)?;
+    volume.free()?;
+    if site.is_kelson() {
+        a.recovers(LOW_DISK)?;
+    }
+    Ok(Service::right_if(is_served))
 }
 
-fn can_mount() -> Outcome {
-    let output = Command::new("unshare").args(["--mount", "true"]).output()?;
-    if output.status.success() { Ok(()) } else { fail(String::from_utf8(output.stderr)?) }
+/// `df` shows no free space, but root can write a fifth of the disk.
+fn root_reserve(site: &Site) -> Outcome<Service> {
+    let [mut a] = plan(site, "http")?;
+    let volume = Volume::ext4(&a.data_dir(), 300 * MIB, 20)?;
+    a.serve()?;
+    volume.leave_free(0)?;
+    // Each snapshot makes the member commit its file, and so measure the disk.
+    let creates =
+        |n| a.run("etcdctl snapshot save saved.db").and_then(|_| a.run(&format!("etcdctl put new{n} value")));
+    Ok(Service::right_if((0..3).all(|n| creates(n).is_ok())))
 }
 
-/// Creates a file that takes all but `free_bytes` of its disk.
-fn leave_free(path: &str, free_bytes: u64) -> Outcome {
-    let file = File::create(path)?;
-    let disk = fstatvfs(&file)?;
-    Ok(fallocate(&file, FallocateFlags::empty(), 0, disk.f_bavail * disk.f_frsize - free_bytes)?)
+/// History fills a small volume. After a restart, a compaction must get through and make room.
+fn full_volume(site: &Site) -> Outcome<Service> {
+    let [mut a] = plan(site, "http")?;
+    let _volume = Volume::in_memory(&a.data_dir(), 160 * MIB)?;
+    a.serve()?;
+    let update = |port| http::put_all(port, ["k".to_owned()], 1_000_000).unwrap_or(false);
+    while update(a.port) {}
+    a.start()?;
+    let port = a.port;
+    let is_up = a.process().wait_until("a read", WAIT, |_| http::can_read(port)).is_ok();
+    // A command would wait a minute for a member that has stopped.
+    let compacts = is_up && http::compact_all(port).unwrap_or(false);
+    Ok(Service::right_if(compacts && a.process().ensure_running().is_ok() && http::can_read(port)))
 }
 
 fn large_put(key: &str) -> String {
@@ -157,7 +191,7 @@ fn expect_no_alarm(member: &Member) -> Outcome {
     expect_parts(&http::request(member.port, "GET /health?serializable=true", "")?, &[r#""health":"true""#])
 }
 
-fn status(member: &Member) -> Outcome<Value> {
+pub fn status(member: &Member) -> Outcome<Value> {
     let [mut endpoint]: [Value; 1] =
         serde_json::from_str(&member.run("etcdctl endpoint status -w json")?.stdout)?;
     Ok(endpoint["Status"].take())

@@ -14,7 +14,7 @@ use prost::Message as _;
 use proto::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use raft::Message;
 use server::{
-    AskError, Asked, Error, HashKvAnswer, LeaseKeys, Network, RemoteCluster, RemoteVersion, Server,
+    Activity, AskError, Asked, Error, HashKvAnswer, LeaseKeys, Network, RemoteCluster, RemoteVersion, Server,
     SnapshotReader,
 };
 
@@ -123,6 +123,10 @@ impl<L: Link> Network for MemoryNetwork<L> {
 
     fn ask_low_disk(&self, url: &str, _: Duration) -> Asked<bool> {
         Box::pin(ready(self.connect(url).map(|server| server.is_low_on_disk())))
+    }
+
+    fn ask_activity(&self, url: &str, _: Duration) -> Asked<Activity> {
+        Box::pin(ready(self.connect(url).map(|server| server.activity())))
     }
 
     fn ask_promote(&self, url: &str, id: MemberId, _: Option<&[u8]>, _: Duration) -> Asked<Vec<Member>> {

@@ -25,12 +25,24 @@ pub const COMMAND: Command = Command {
     run: |_| check(),
 };
 
-const CORES: [&str; 11] =
-    ["raft", "wal", "bolt", "mvcc", "lease", "auth", "membership", "apply", "storage", "k8s", "usage"];
+const CORES: [&str; 12] = [
+    "raft",
+    "wal",
+    "bolt",
+    "mvcc",
+    "lease",
+    "auth",
+    "membership",
+    "apply",
+    "storage",
+    "k8s",
+    "usage",
+    "space",
+];
 
 /// A crate may depend on crates of a lower rank, and cores may depend on each other. Every shipped crate must
 /// be listed here. Crates that are not shipped may depend on all of them.
-const RANKS: [(&str, u32); 25] = [
+const RANKS: [(&str, u32); 26] = [
     ("golang", 0),
     ("proto", 0),
     ("disk", 0),
@@ -45,6 +57,7 @@ const RANKS: [(&str, u32); 25] = [
     ("storage", 1),
     ("k8s", 1),
     ("usage", 1),
+    ("space", 1),
     ("cobra", 1),
     ("transport", 2),
     ("jwt", 2),

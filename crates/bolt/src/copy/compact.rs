@@ -4,8 +4,8 @@
 //! first key of each page. After each slice the copy is synced and progress is reported, so the caller
 //! can pause or cancel. A single sync of gigabytes at the end would delay all other syncs on the disk.
 //!
-//! Data that was not in the page cache is not left there, in either file. It would displace the pages that
-//! requests use, and a virtual machine's disk can stall when gigabytes of cache are reclaimed at once.
+//! Pages are filled completely, and each leaf of the source adds at most its own number of pages. So the copy of
+//! a bucket with keys of one length is never larger than its source, whatever the sizes of the values.
 //!
 //! Later commits to the source are not in the copy. The caller opens the copy as a [`Db`], replays those
 //! changes on it, and renames it over the source.
@@ -21,8 +21,6 @@ use crate::meta::Meta;
 use crate::node::{self, BranchItem, Child, Items, LeafItem, Node};
 use crate::page::{BUCKET_FLAG, BucketHeader, DEPTH_MAX, ELEMENT_SIZE, Kind, PAGE_HEADER_SIZE};
 use crate::read::{Bucket, ReadTx, Root};
-use crate::read_ahead::Caching;
-use crate::write::FILL_PERCENT_APPEND;
 
 #[cfg(doc)]
 use crate::Db;
@@ -30,11 +28,7 @@ use crate::Db;
 const WRITE_BYTES: usize = 1 << 20;
 
 /// The bytes written between two syncs and progress reports. A WAL sync may have to wait for one slice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Slice {
-    Short = 256 << 10,
-    Long = 2 << 20,
-}
+const SLICE_BYTES: u64 = 2 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
@@ -46,12 +40,12 @@ pub struct Progress {
 
 /// Writes a compacted copy of `tx` into the empty `file`, syncs it and returns the totals.
 ///
-/// `progress` is called after each slice, and chooses the next. It may sleep, or cancel the copy
+/// `progress` is called after each slice. It may sleep, or cancel the copy
 /// ([`Error::Stopped`]). After an error the file is unusable.
 pub fn compact_into(
     tx: &ReadTx,
     file: &dyn File,
-    progress: &mut dyn FnMut(Progress) -> ControlFlow<(), Slice>,
+    progress: &mut dyn FnMut(Progress) -> ControlFlow<()>,
 ) -> Result<Progress> {
     assert!(file.is_empty().map_err(Error::io("size of the copy"))?, "copy into a file that is not empty");
     let page_size = tx.page_size() as usize;
@@ -63,12 +57,10 @@ pub fn compact_into(
         page_size,
         next_page: 2,
         keys: 0,
-        slice: Slice::Short,
         entered: 0,
         buffer: Vec::with_capacity(WRITE_BYTES + page_size),
         written_bytes: 0,
         reported_bytes: 0,
-        slice_was_cold: true,
     };
     let root = copy.bucket(tx.root(), 0)?;
     let list = Span { start: copy.next_page, count: 1 };
@@ -92,7 +84,7 @@ struct Copy<'a> {
     arena: Arena,
     tx: &'a ReadTx,
     file: &'a dyn File,
-    progress: &'a mut dyn FnMut(Progress) -> ControlFlow<(), Slice>,
+    progress: &'a mut dyn FnMut(Progress) -> ControlFlow<()>,
     page_size: usize,
     /// Id of the first page after the buffered ones.
     next_page: u64,
@@ -102,9 +94,6 @@ struct Copy<'a> {
     buffer: Vec<u8>,
     written_bytes: u64,
     reported_bytes: u64,
-    slice: Slice,
-    /// Whether all data since the last report came from parts of the source that were not cached.
-    slice_was_cold: bool,
 }
 
 /// One level of the tree being built. The last full page (`before`) is held back, so that it can absorb the
@@ -118,6 +107,40 @@ struct Level {
 impl Level {
     fn new(kind: Kind) -> Level {
         Level { before: None, open: empty(kind), open_bytes: PAGE_HEADER_SIZE }
+    }
+}
+
+/// The fill of a leaf that is being built.
+#[derive(Clone, Copy)]
+struct LeafSize {
+    count: usize,
+    bytes: usize,
+}
+
+impl LeafSize {
+    fn pages(self, page_size: usize) -> usize {
+        if self.count == 0 { 0 } else { self.bytes.div_ceil(page_size) }
+    }
+
+    fn takes(self, item_bytes: usize, page_size: usize) -> bool {
+        node::joins_leaf(self.count, self.bytes, item_bytes, page_size, page_size)
+    }
+
+    /// Returns whether items of these sizes, added one by one, need no more pages and no more branch elements
+    /// than one leaf of their own. A page that is saved pays for many branch elements.
+    fn gains_by_repacking(self, sizes: impl Iterator<Item = usize>, page_size: usize) -> bool {
+        let (mut open, mut closed_pages, mut new_leaves) = (self, 0, usize::from(self.count == 0));
+        let mut own_bytes = PAGE_HEADER_SIZE;
+        for bytes in sizes {
+            if !open.takes(bytes, page_size) {
+                (closed_pages, new_leaves) = (closed_pages + open.pages(page_size), new_leaves + 1);
+                open = LeafSize { count: 0, bytes: PAGE_HEADER_SIZE };
+            }
+            open = LeafSize { count: open.count + 1, bytes: open.bytes + bytes };
+            own_bytes += bytes;
+        }
+        let new_pages = closed_pages + open.pages(page_size) - self.pages(page_size);
+        (new_pages, new_leaves) <= (own_bytes.div_ceil(page_size), 1)
     }
 }
 
@@ -140,10 +163,13 @@ impl<'a> Copy<'a> {
             return Err(Error::Corrupt { page: 0, what: "buckets nested too deeply" });
         }
         let mut levels = vec![Level::new(Kind::Leaf)];
-        let mut scan = bucket.scan_with(b"", Caching::Evict)?;
-        let mut entered = 0;
+        let mut scan = bucket.scan(b"")?;
+        let (mut entered, mut source_leaf) = (0, Vec::new());
         let mut previous: &[u8] = b"";
         while let Some(found) = scan.next_entry()? {
+            if scan.entered() > entered {
+                self.add_source_leaf(&mut levels, &mut source_leaf)?;
+            }
             // Counted across buckets, because a corrupt file may share a page between them and repeat it
             // endlessly.
             self.entered += scan.entered() - entered;
@@ -169,31 +195,32 @@ impl<'a> Copy<'a> {
                 }
             }
             self.keys += 1;
-            self.slice_was_cold &= scan.was_cold();
-            self.add_leaf_item(&mut levels, item)?;
-            self.report()?;
+            source_leaf.push(item);
         }
+        self.add_source_leaf(&mut levels, &mut source_leaf)?;
         self.finish(levels)
     }
 
-    fn add_leaf_item(&mut self, levels: &mut Vec<Level>, item: LeafItem) -> Result<()> {
-        let level = &mut levels[0];
-        let bytes = ELEMENT_SIZE + item.key.len() + item.value.len();
-        if !node::joins_leaf(
-            level.open.count(),
-            level.open_bytes,
-            bytes,
-            self.page_size,
-            self.threshold_bytes(),
-        ) {
-            self.start_page(levels, 0)?;
+    /// Adds the items of one leaf of the source, and empties `items`. They first fill the open leaf, unless they
+    /// take less room in the leaf that they came in.
+    fn add_source_leaf(&mut self, levels: &mut Vec<Level>, items: &mut Vec<LeafItem>) -> Result<()> {
+        let sizes = items.iter().map(|item| ELEMENT_SIZE + item.key.len() + item.value.len());
+        let open = LeafSize { count: levels[0].open.count(), bytes: levels[0].open_bytes };
+        let is_repacked = open.gains_by_repacking(sizes, self.page_size);
+        for (index, item) in items.drain(..).enumerate() {
+            let open = LeafSize { count: levels[0].open.count(), bytes: levels[0].open_bytes };
+            let bytes = ELEMENT_SIZE + item.key.len() + item.value.len();
+            let joins =
+                if is_repacked { open.takes(bytes, self.page_size) } else { index > 0 || open.count == 0 };
+            if !joins {
+                self.start_page(levels, 0)?;
+            }
+            levels[0].open_bytes += bytes;
+            if let Items::Leaf(items) = &mut levels[0].open.items {
+                items.push(item);
+            }
         }
-        let level = &mut levels[0];
-        level.open_bytes += bytes;
-        if let Items::Leaf(items) = &mut level.open.items {
-            items.push(item);
-        }
-        Ok(())
+        self.report()
     }
 
     fn add_branch_item(&mut self, levels: &mut Vec<Level>, depth: usize, item: BranchItem) -> Result<()> {
@@ -204,7 +231,7 @@ impl<'a> Copy<'a> {
         let bytes = ELEMENT_SIZE + item.key.len();
         // A branch needs two children. With only one, levels would be added without end, and bbolt would
         // panic.
-        if level.open.count() >= 2 && level.open_bytes + bytes > self.threshold_bytes() {
+        if level.open.count() >= 2 && level.open_bytes + bytes > self.page_size {
             self.start_page(levels, depth)?;
         }
         let level = &mut levels[depth];
@@ -213,10 +240,6 @@ impl<'a> Copy<'a> {
             items.push(item);
         }
         Ok(())
-    }
-
-    fn threshold_bytes(&self) -> usize {
-        (self.page_size as f64 * FILL_PERCENT_APPEND) as usize
     }
 
     /// Starts a new page on a level and writes the page that was held back.
@@ -282,7 +305,7 @@ impl<'a> Copy<'a> {
         let end = self.buffer.len() + pages as usize * self.page_size;
         node.encode(&self.arena, 0..node.count(), id, pages, &mut self.buffer)?;
         self.buffer.resize(end, 0);
-        if self.buffer.len() >= WRITE_BYTES.min(self.slice as usize) {
+        if self.buffer.len() >= WRITE_BYTES {
             self.flush()?;
         }
         // The key is copied, because its page may be evicted before the branch is written.
@@ -300,17 +323,12 @@ impl<'a> Copy<'a> {
     }
 
     fn report(&mut self) -> Result<()> {
-        if self.written_bytes - self.reported_bytes < self.slice as u64 {
+        if self.written_bytes - self.reported_bytes < SLICE_BYTES {
             return Ok(());
         }
         self.file.sync_data().map_err(Error::io("sync the copy"))?;
-        if std::mem::replace(&mut self.slice_was_cold, true) {
-            let meta_bytes = 2 * self.page_size as u64;
-            self.file.evict(meta_bytes + self.reported_bytes..meta_bytes + self.written_bytes);
-        }
         self.reported_bytes = self.written_bytes;
         let now = self.totals();
-        self.slice = (self.progress)(now).continue_value().ok_or(Error::Stopped)?;
-        Ok(())
+        (self.progress)(now).continue_value().ok_or(Error::Stopped)
     }
 }

@@ -135,24 +135,7 @@ impl<'a> Commit<'a> {
         let written = self.write(&shared, &meta, list)?;
         (self.on_finished)(CommitPhase::WriteMeta);
         self.publish(&shared, meta, written);
-        self.evict_cold_pages();
         Ok(())
-    }
-
-    fn evict_cold_pages(&mut self) {
-        let WriteTx { shared, writer, prefetched, .. } = &mut self.tx;
-        for range in writer.cold_writes.drain(..).chain(prefetched.uncached.drain(..)) {
-            shared.mapping.evict(range);
-        }
-        if prefetched.was_cold {
-            // The kernel may cache adjacent pages as one unit, which it evicts only whole.
-            let end = |dirty: &Dirty| dirty.span.start + dirty.span.count;
-            let runs = self.dirty.chunk_by(|one, next| end(one) == next.span.start);
-            let offset = |page: u64| page * self.page_size as u64;
-            writer
-                .cold_writes
-                .extend(runs.map(|run| offset(run[0].span.start)..offset(end(&run[run.len() - 1]))));
-        }
     }
 
     fn publish(&mut self, shared: &Shared, meta: Meta, written: Written) {
@@ -396,16 +379,7 @@ impl<'a> Commit<'a> {
     fn allocate(&mut self, count: u64) -> Span {
         let freelist = &mut self.tx.writer.freelist;
         self.expected_pages = self.expected_pages.saturating_sub(count);
-        if self.run.is_none() && self.tx.prefers_growth {
-            let count = self.expected_pages + count;
-            // Splits can exceed the estimate. Those pages would be allocated one by one, so they go to the end.
-            let free = if self.dirty.is_empty() { freelist.allocate(count) } else { None };
-            let start = free.unwrap_or_else(|| {
-                self.high_water += count;
-                self.high_water - count
-            });
-            self.run = Some(Span { start, count });
-        } else if self.run.is_none() && count == 1 {
+        if self.run.is_none() && count == 1 {
             self.run = freelist.allocate_run(self.expected_pages + 1);
         }
         let start = match &mut self.run {

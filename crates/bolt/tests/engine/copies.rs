@@ -6,6 +6,7 @@ use std::path::Path;
 
 use bolt::{Db, Error, Layout, Options, copy};
 use disk::{Disk, MemDisk, OpenMode};
+use proptest::prelude::*;
 
 use crate::model::{Model, assert_clean, open, options};
 
@@ -72,8 +73,7 @@ fn a_compacted_copy_holds_the_same_in_fewer_pages() {
         (0..5).for_each(|round| fill(&db, round));
         let tx = db.begin_read();
         let file = disk.open(Path::new("copy"), OpenMode::CreateNew).unwrap();
-        let last = copy::compact_into(&tx, file.as_ref(), &mut |_| ControlFlow::Continue(copy::Slice::Long))
-            .unwrap();
+        let last = copy::compact_into(&tx, file.as_ref(), &mut |_| ControlFlow::Continue(())).unwrap();
         assert_eq!(last.source_bytes, tx.size());
         let copied = Db::open(file, options(page_size)).unwrap();
         assert_clean(&copied);
@@ -93,13 +93,54 @@ fn a_compacted_copy_holds_the_same_in_fewer_pages() {
     }
 }
 
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(96))]
+
+    /// Deletes merge leaves until they are full.
+    #[test]
+    fn no_copy_is_larger_than_its_source(
+        (least, spread) in (0..1500_usize, prop_oneof![1..30_usize, 1..1500_usize]),
+        draws in prop::collection::vec((any::<usize>(), 0..8_u8), 1..600),
+        deleted_eighths in 0..5_u8,
+        fill_percent in prop_oneof![Just(0.9), Just(1.0)],
+    ) {
+        let disk = MemDisk::new();
+        let db = open(&disk, &options(1024)).unwrap();
+        let key = |number: usize| format!("{number:017}");
+        for deletes in [false, true] {
+            let mut tx = db.begin_write().unwrap();
+            let id = tx.create_bucket_if_missing(b"key").unwrap();
+            tx.set_fill_percent(id, fill_percent).unwrap();
+            for (number, (size, eighth)) in draws.iter().enumerate() {
+                if !deletes {
+                    tx.put(id, key(number).as_bytes(), &vec![1; least + size % spread]).unwrap();
+                } else if *eighth < deleted_eighths {
+                    tx.delete(id, key(number).as_bytes()).unwrap();
+                }
+            }
+            tx.commit().unwrap();
+        }
+        let mut source = db;
+        for name in ["copy", "copy of the copy"] {
+            let file = disk.open(Path::new(name), OpenMode::CreateNew).unwrap();
+            copy::compact_into(&source.begin_read(), file.as_ref(), &mut |_| ControlFlow::Continue(())).unwrap();
+            let copied = Db::open(file, options(1024)).unwrap();
+            assert_clean(&copied);
+            prop_assert_eq!(Model::read(&copied.begin_read()).unwrap(), Model::read(&source.begin_read()).unwrap());
+            prop_assert!(copied.stats().size_bytes() <= source.stats().size_bytes());
+            // The copy stores its empty freelist in a page.
+            prop_assert!(copied.stats().live_bytes() <= source.stats().live_bytes() + 1024, "{}", name);
+            source = copied;
+        }
+    }
+}
+
 #[test]
 fn an_empty_file_and_a_stopped_copy() {
     let disk = MemDisk::new();
     let db = open(&disk, &options(4096)).unwrap();
     let file = disk.open(Path::new("copy"), OpenMode::CreateNew).unwrap();
-    copy::compact_into(&db.begin_read(), file.as_ref(), &mut |_| ControlFlow::Continue(copy::Slice::Long))
-        .unwrap();
+    copy::compact_into(&db.begin_read(), file.as_ref(), &mut |_| ControlFlow::Continue(())).unwrap();
     let copied = Db::open(file, options(4096)).unwrap();
     assert_clean(&copied);
     assert_eq!(Model::read(&copied.begin_read()).unwrap(), Model::default());

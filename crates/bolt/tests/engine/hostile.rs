@@ -46,8 +46,7 @@ fn use_all(disk: &MemDisk, layout: Layout) {
     let _ = walk(&tx);
     let _ = write(&db);
     let copy = disk.open(Path::new("copy"), OpenMode::CreateNew).unwrap();
-    let _ =
-        bolt::copy::compact_into(&tx, copy.as_ref(), &mut |_| ControlFlow::Continue(bolt::copy::Slice::Long));
+    let _ = bolt::copy::compact_into(&tx, copy.as_ref(), &mut |_| ControlFlow::Continue(()));
     let mut image = Vec::new();
     let _ = std::io::Read::read_to_end(&mut bolt::copy::snapshot(&tx), &mut image);
     drop(tx);

@@ -123,9 +123,6 @@ impl Run {
     /// Applies operations up to the next commit or rollback.
     fn transaction(&mut self, ops: &mut std::slice::Iter<'_, Op>) {
         let mut tx = self.db().begin_write().unwrap();
-        if tx.txid().is_multiple_of(3) {
-            tx.write_in_one_run();
-        }
         let mut model = self.committed.clone();
         let mut commit = true;
         for op in ops.by_ref() {
@@ -326,33 +323,4 @@ fn a_long_reader_holds_back_its_own_pages_only() {
         tx.bucket(b"key").unwrap().unwrap().get(&7u64.to_be_bytes()).unwrap(),
         Some([0; 64].as_slice())
     );
-}
-
-#[test]
-fn a_commit_in_one_run_skips_scattered_free_pages_unless_the_reservation_is_short() {
-    // Returns the write calls and the new pages of a commit of about 50 pages.
-    let commit = |reserve_bytes, in_one_run| {
-        let db = open(&MemDisk::new(), &Options { reserve_bytes, ..options(4096) }).unwrap();
-        let put = |numbers: &mut dyn Iterator<Item = u64>, in_one_run: bool| {
-            let mut tx = db.begin_write().unwrap();
-            if in_one_run {
-                tx.write_in_one_run();
-            }
-            let id = tx.create_bucket_if_missing(b"key").unwrap();
-            numbers.for_each(|number| tx.put(id, &number.to_be_bytes(), &[7; 900]).unwrap());
-            tx.commit().unwrap();
-        };
-        put(&mut (0..1600), false);
-        // Moves every fourth leaf, which leaves single free pages.
-        put(&mut (0..1600).step_by(8), false);
-        let before = db.stats();
-        put(&mut (2000..2100), in_one_run);
-        assert_clean(&db);
-        (db.stats().writes - before.writes, db.stats().pages - before.pages, before.size_bytes())
-    };
-    let (writes, growth, size_bytes) = commit(64 << 20, false);
-    assert!(writes > 30 && growth == 0, "{writes} writes, {growth} new pages");
-    let (writes, growth, _) = commit(64 << 20, true);
-    assert!(writes < 6 && growth >= 45, "{writes} writes, {growth} new pages");
-    assert_eq!(commit((size_bytes + size_bytes / 4).next_multiple_of(1 << 16), true).1, 0);
 }

@@ -19,16 +19,8 @@ const MISSES_MAX: usize = 30;
 #[derive(Default)]
 struct Cache {
     cached: BTreeSet<u64>,
-    evicted_first: BTreeSet<u64>,
-    evictions: usize,
     misses: usize,
     prefetches: usize,
-}
-
-impl Cache {
-    fn evict(&mut self, range: Range<u64>) {
-        self.evictions += pages(range).filter(|page| self.cached.remove(page)).count();
-    }
 }
 
 struct Observed<T: ?Sized>(Arc<T>, Arc<Mutex<Cache>>);
@@ -49,22 +41,6 @@ impl Mapping for Observed<dyn Mapping> {
         cache.prefetches += 1;
         cache.cached.extend(pages(range));
     }
-
-    fn uncached(&self, range: Range<u64>) -> Vec<Range<u64>> {
-        let (cache, size) = (self.1.lock(), u64::from(PAGE_SIZE));
-        pages(range)
-            .filter(|page| !cache.cached.contains(page))
-            .map(|page| page * size..(page + 1) * size)
-            .collect()
-    }
-
-    fn evict_first(&self, range: Range<u64>) {
-        self.1.lock().evicted_first.extend(pages(range));
-    }
-
-    fn evict(&self, range: Range<u64>) {
-        self.1.lock().evict(range);
-    }
 }
 
 impl File for Observed<dyn File> {
@@ -79,10 +55,6 @@ impl File for Observed<dyn File> {
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         self.1.lock().cached.extend(pages(offset..offset + buf.len() as u64));
         self.0.write_at(buf, offset)
-    }
-
-    fn evict(&self, range: Range<u64>) {
-        self.1.lock().evict(range);
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -133,9 +105,9 @@ fn long_walks_rarely_wait_for_a_page() {
     let (tx, cache) = scattered();
     let bucket = tx.bucket(b"key").unwrap().unwrap();
     let assert_few_misses = |walk: &str| {
-        let Cache { misses, cached, evictions, .. } = std::mem::take(&mut *cache.lock());
+        let Cache { misses, cached, .. } = std::mem::take(&mut *cache.lock());
         assert!(
-            misses <= MISSES_MAX && cached.len() + evictions > 3 * MISSES_MAX,
+            misses <= MISSES_MAX && cached.len() > 3 * MISSES_MAX,
             "{walk}: {misses} of {}",
             cached.len()
         );
@@ -148,10 +120,7 @@ fn long_walks_rarely_wait_for_a_page() {
     assert_few_misses("file order");
     assert_eq!(bolt::check(&tx), []);
     assert_few_misses("check");
-    bolt::copy::compact_into(&tx, &*file(&MemDisk::new()), &mut |_| {
-        ControlFlow::Continue(bolt::copy::Slice::Long)
-    })
-    .unwrap();
+    bolt::copy::compact_into(&tx, &*file(&MemDisk::new()), &mut |_| ControlFlow::Continue(())).unwrap();
     assert_few_misses("copy");
     let keys: Vec<_> = (5000..6000).map(u32::to_be_bytes).collect();
     bucket.prefetch(keys.iter().map(|key| &key[..])).unwrap();
@@ -165,67 +134,4 @@ fn a_short_scan_requests_nothing() {
     *cache.lock() = Cache::default();
     scan(tx.bucket(b"key").unwrap().unwrap(), 6);
     assert_eq!(cache.lock().prefetches, 0);
-}
-
-#[test]
-fn a_scan_gives_up_only_the_pages_that_it_brought_in() {
-    let (tx, cache) = scattered();
-    let in_use: BTreeSet<u64> = pages(0..tx.size()).step_by(3).collect();
-    *cache.lock() = Cache { cached: in_use.clone(), ..Cache::default() };
-    scan(tx.bucket(b"key").unwrap().unwrap(), KEYS);
-    let cache = cache.lock();
-    assert!(cache.evicted_first.is_disjoint(&in_use));
-    // Branch pages stay.
-    assert!(cache.evicted_first.len() > (cache.cached.len() - in_use.len()) * 8 / 10);
-}
-
-/// Returns a file with 20,000 leaves, which are all cached.
-fn cached() -> (Db, Arc<Observed<dyn File>>) {
-    let source = Arc::new(Observed(file(&MemDisk::new()), Arc::default()));
-    let db = Db::open(source.clone(), options(PAGE_SIZE)).unwrap();
-    let mut tx = db.begin_write().unwrap();
-    let id = tx.create_bucket_if_missing(b"key").unwrap();
-    (0..40_000_u32).for_each(|number| tx.put(id, &number.to_be_bytes(), &[1; 400]).unwrap());
-    tx.commit().unwrap();
-    (db, source)
-}
-
-#[test]
-fn deletes_leave_data_cached_only_if_it_was_cached() {
-    let (db, source) = cached();
-    let delete_every_tenth_key = |first: u32| {
-        let keys: Vec<_> = (first..40_000).step_by(10).map(u32::to_be_bytes).collect();
-        for slice in keys.chunks(50) {
-            let (before, mut tx) = (db.begin_read(), db.begin_write().unwrap());
-            let bucket = before.bucket(b"key").unwrap().unwrap();
-            tx.evict_afterwards(bucket.prefetch(slice.iter().map(|key| &key[..])).unwrap());
-            let id = tx.bucket(b"key").unwrap().unwrap();
-            for key in slice {
-                tx.delete(id, key).unwrap();
-            }
-            tx.commit().unwrap();
-        }
-        std::mem::take(&mut *source.1.lock())
-    };
-    assert_eq!(delete_every_tenth_key(0).evictions, 0);
-    let left = delete_every_tenth_key(4).cached.len();
-    assert!(left < 2_000, "{left} pages are cached after changes to 4,000 leaves");
-}
-
-#[test]
-fn a_copy_leaves_data_cached_only_if_it_was_cached() {
-    let (db, source) = cached();
-    let cached_after_copy = || {
-        let copy = Observed(file(&MemDisk::new()), Arc::default());
-        bolt::copy::compact_into(&db.begin_read(), &copy, &mut |_| {
-            ControlFlow::Continue(bolt::copy::Slice::Long)
-        })
-        .unwrap();
-        [&*source, &copy].map(|file| file.1.lock().cached.len())
-    };
-    let warm = cached_after_copy();
-    assert!(warm.iter().all(|pages| *pages >= 20_000), "{warm:?}");
-    source.1.lock().cached.clear();
-    let cold = cached_after_copy();
-    assert!(cold.iter().all(|pages| *pages < 5_000), "{cold:?}");
 }

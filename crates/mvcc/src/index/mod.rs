@@ -136,6 +136,13 @@ impl KeyIndex {
         records
     }
 
+    /// Visits the revision and the size of every tombstone, in no particular order.
+    pub fn tombstones(&self, visit: &mut dyn FnMut(Revision, u32)) {
+        self.root.walk_dirty(&mut |entry| {
+            entry.iter().filter(|one| one.is_tombstone()).for_each(|one| visit(one.main(), one.size_bytes));
+        });
+    }
+
     /// Removes garbage from about `budget` entries, starting at key `from`. Returns the key to resume from,
     /// or `None` at the end of the index.
     pub fn compact_slice(&mut self, compact: Revision, from: &[u8], mut budget: usize) -> Option<Vec<u8>> {

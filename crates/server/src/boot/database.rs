@@ -95,9 +95,8 @@ impl Dir<'_> {
         // The copy gets new branch pages, which would hide damage from the checks that follow.
         db.begin_read().verify(None).map_err(|error| self.file_error(error))?;
         let copy = self.snap_dir.join("db.tmp.bootstrap");
-        let copied = backend::copy_to(self.disk.as_ref(), &db.begin_read(), &copy, &mut || {
-            ControlFlow::Continue(bolt::copy::Slice::Long)
-        });
+        let copied =
+            backend::copy_to(self.disk.as_ref(), &db.begin_read(), &copy, &mut || ControlFlow::Continue(()));
         if let Err(error) = copied {
             tracing::warn!(%error, "failed to defragment the database file; continuing without");
             // If this fails, the next start removes the copy.

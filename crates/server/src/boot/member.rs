@@ -134,7 +134,6 @@ impl Stages {
 
     /// Initialises the stages. Call this before the first turn.
     pub fn begin(&mut self) {
-        self.backend.begin();
         self.raft.begin();
     }
 

@@ -10,6 +10,7 @@ use membership::MemberId;
 use mvcc::{KeyRange, Op, Put, PutLease};
 use proto::etcdserverpb::AlarmRequest;
 use proto::etcdserverpb::alarm_request::AlarmAction;
+use space::{Activity, Admission, Level};
 use tokio::task::spawn_blocking;
 
 use crate::config::Maintenance;
@@ -24,18 +25,37 @@ const SHORT_LEASE_SECS: i64 = 60;
 impl Server {
     /// Returns whether the disk of the database file or of the log is nearly full.
     pub fn is_low_on_disk(&self) -> bool {
-        self.shared.space.low_disk().is_some()
+        self.config().maintenance == Maintenance::Auto && self.shared.space.room().low().is_some()
+    }
+
+    /// Returns the maintenance that this member runs or waits to run.
+    pub fn activity(&self) -> Activity {
+        *self.shared.space.activity.lock()
+    }
+
+    /// Returns the puts that this member's disks allow.
+    pub(super) fn admission(&self) -> Admission {
+        let is_sole_voter =
+            || self.cluster().members().all(|it| it.is_learner != (it.id == self.member_id()));
+        Some(self.shared.space.admission())
+            .filter(|it| *it > Admission::All && is_sole_voter())
+            .unwrap_or(Admission::All)
     }
 
     /// Fails with [`Error::NoSpace`] if there is no room for the command.
     pub(crate) async fn check_space(&self, command: &Command) -> Result<(), Error> {
         let cost = quota::cost(command);
         let has_room = quota::has_room(&self.shared, cost);
-        if has_room && (cost == 0 || !self.shared.space.refuses_new_keys()) {
+        let admission = self.admission();
+        if cost == 0
+            || (has_room && admission == Admission::All && self.shared.space.level() == Level::Normal)
+        {
             return Ok(());
         }
-        if self.config().maintenance == Maintenance::Auto && self.has_own_alarm() {
-            // Apply would refuse the command too, but its entry would take room in the log.
+        // Under the alarm apply would refuse the command too, but its entry would take room in the log.
+        if admission == Admission::NoPuts
+            || (self.config().maintenance == Maintenance::Auto && self.has_own_alarm())
+        {
             return Err(Error::NoSpace);
         }
         // Boxed, so that these rare steps do not enlarge the future of every write.

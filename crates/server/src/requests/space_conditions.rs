@@ -1,10 +1,12 @@
 //! Describes a full store and a nearly full disk, and the way out of each.
 
-use crate::config::Maintenance;
+use space::{Admission, Level, Store};
+
+use crate::config::{AutoCompaction, Maintenance};
 use crate::requests::server::Server;
 use crate::state::conditions::{Condition, ConditionKind};
 use crate::state::size::{size, unit};
-use crate::state::space::{COMPACT_REV_KEY, Level};
+use crate::state::space::COMPACT_REV_KEY;
 
 /// The number of kinds that are named as the cause of a full store.
 const KINDS_NAMED: usize = 3;
@@ -25,20 +27,26 @@ impl Server {
     }
 
     pub(super) fn low_disk(&self) -> Option<Condition> {
-        let disk = self.shared.space.low_disk()?;
+        let room =
+            Some(self.shared.space.room()).filter(|_| self.config().maintenance == Maintenance::Auto)?;
+        let store = room.low()?;
+        let (disk, room_bytes) = room.of(store)?;
+        let dir = if store == Store::File { self.config().snap_dir() } else { self.config().wal_dir() };
+        let effect = match self.admission() {
+            Admission::All => "this member stops if the disk fills up",
+            Admission::NoNewKeys => "new keys are refused, and soon all puts",
+            Admission::NoPuts => "all puts are refused",
+        };
         let help = format!(
-            "this member refuses new keys until {} are free, and stops if the disk fills up. Enlarge the disk, or \
-             remove other files from it (df -h {}), but none inside the data directory. Deleting keys, compacting and \
-             etcdctl defrag help too, if a copy of the remaining data fits",
-            size(disk.capacity.free_bytes_min()),
-            disk.dir.display()
+            "{effect}. Enlarge the disk, or remove other files from it (df -h {}), but none inside the data \
+             directory. If no client needs old values, etcdctl compaction {} frees room inside the database file",
+            dir.display(),
+            self.view().revision().get()
         );
         let condition = Condition::new(ConditionKind::LowDisk, "disk is nearly full", help)
-            .with("directory", disk.dir.display().to_string())
-            .with(
-                "free",
-                format!("{} of {}", size(disk.capacity.free_bytes), size(disk.capacity.total_bytes)),
-            );
+            .with("directory", dir.display().to_string())
+            .with("free", format!("{} of {}", size(disk.writable_bytes()), size(disk.total_bytes)))
+            .with("room", size(room_bytes));
         Some(condition)
     }
 
@@ -60,10 +68,6 @@ impl Server {
             )
         } else if self.shared.space.level() >= Level::UpperReserve {
             format!("{}. {BY_ITSELF}", self.steps_to_shrink())
-        } else if self.is_low_on_disk() {
-            format!(
-                "this member's disk is nearly full: enlarge it, or remove other files from it. {BY_ITSELF}"
-            )
         } else {
             "this member has room again, and disarms its alarm within seconds".to_owned()
         }
@@ -80,26 +84,30 @@ impl Server {
         let used = self.shared.space.used_bytes();
         let has_no_history = view.compact_revision() == Some(view.revision())
             || total.is_some_and(|(live, history)| live > used / 2 && history < used / 100);
-        let first_steps = match (view.exists(COMPACT_REV_KEY), has_no_history) {
-            (true, true) => format!("{DELETE_OBJECTS}. Their space is freed after about 6 minutes"),
-            (true, false) => format!(
-                "{history} are freed automatically after about 6 minutes, or at once by etcdctl compaction \
-                 {revision}. If that is not enough, {DELETE_OBJECTS}"
-            ),
-            (false, true) => {
-                "there is hardly any history to discard: delete unneeded keys, and then run etcdctl \
-                              compaction with the new revision"
-                    .to_owned()
-            }
-            (false, false) => format!(
+        let is_kubernetes = view.exists(COMPACT_REV_KEY);
+        let delete = if is_kubernetes { DELETE_OBJECTS } else { "delete unneeded keys" };
+        let mut steps = if has_no_history {
+            format!("there is hardly any history to discard: {delete}")
+        } else {
+            format!(
                 "if no client needs {history}, discard them with etcdctl compaction {revision}. If that is not \
-                 enough, delete unneeded keys, and compact at the new revision"
-            ),
+                 enough, {delete}"
+            )
         };
-        format!(
-            "{first_steps}. If it stays full after a compaction, run etcdctl defrag, which happens automatically only \
-             once an hour. Or raise --quota-backend-bytes on all members"
-        )
+        steps += match (is_kubernetes, self.config().auto_compaction) {
+            (true, AutoCompaction::Off) => {
+                ". Their space returns after about 6 minutes if kube-apiserver was compacting, or at once after \
+                 etcdctl compaction with the new revision"
+            }
+            (false, AutoCompaction::Off) => {
+                ", and compact at the new revision. To discard history regularly, set --auto-compaction-retention"
+            }
+            _ => {
+                ", and compact at the new revision. A shorter --auto-compaction-retention keeps less history"
+            }
+        };
+        steps
+            + ". If it stays full after a compaction, run etcdctl defrag. Or raise --quota-backend-bytes on all members"
     }
 }
 

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::Receiver;
 use raft::{ConfState, EntryId, HardState, Index, Persist, PersistAck, Snapshot, Term};
 use storage::Applied;
-use wal::{Preparation, SnapshotRecord, Wal};
+use wal::{Preparation, Reserving, SnapshotRecord, Wal};
 
 use crate::stages::backend::snap_file;
 use crate::stages::low_priority;
@@ -22,6 +22,7 @@ use crate::state::failure::FailureKind;
 use crate::state::inlet::{Inlet, TakesTurns};
 use crate::state::inputs::{ApplyInput, LogInput, RaftInput};
 use crate::state::shared::{Flow, Shared};
+use crate::state::space::Counts;
 
 /// A batch takes no more input once it has this many bytes. Bounds the latency of its first entry.
 const BATCH_BYTES_MAX: u64 = 8 << 20;
@@ -137,6 +138,7 @@ impl LogStage {
             let Some(preparing) = self.preparing.take() else { return Ok(()) };
             self.finish_preparation(preparing.join().expect("preparing a segment does not panic"))?;
         }
+        self.share_disk()?;
         if self.preparing.is_none()
             && self.wal.is_half_full()
             && self.shared.clock.elapsed() >= self.next_preparation
@@ -160,6 +162,16 @@ impl LogStage {
             }
         }
         Ok(())
+    }
+
+    /// Publishes the space that the log has reserved, and gives up the spare segment if the database file needs it.
+    fn share_disk(&mut self) -> Result<(), wal::Error> {
+        let wal = &mut self.wal;
+        let allows_spare = self.shared.space.update(|Counts { room, .. }| {
+            (room.spare_bytes, room.tail_bytes) = (wal.spare_bytes(), wal.tail_room_bytes());
+            room.allows_spare(wal.segment_bytes())
+        });
+        wal.set_reserving(if allows_spare { Reserving::Segments } else { Reserving::Nothing })
     }
 
     /// Passes a prepared segment to the WAL. An incomplete one is deleted to free its space.

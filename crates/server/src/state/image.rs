@@ -1,6 +1,5 @@
 //! Readers of the whole database file, for hashes and snapshots. The backend opens them; other threads read.
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use bolt::ReadTx;
@@ -57,16 +56,6 @@ fn hash(tx: &ReadTx) -> bolt::Result<u32> {
     Ok(crc)
 }
 
-/// Counts the open [`SnapshotReader`]s. Each holds a clone.
-#[derive(Clone, Default)]
-pub struct OpenSnapshots(Arc<()>);
-
-impl OpenSnapshots {
-    pub fn any(&self) -> bool {
-        Arc::strong_count(&self.0) > 1
-    }
-}
-
 /// A consistent image of the database file. Reading blocks on the disk.
 pub struct SnapshotReader {
     image: bolt::copy::Snapshot,
@@ -74,24 +63,12 @@ pub struct SnapshotReader {
     pub version: Option<Version>,
     opened: Instant,
     duration: Histogram,
-    _open: OpenSnapshots,
 }
 
 impl SnapshotReader {
     /// Opens an image of `tx`. `duration` records how long it stays open.
-    pub(crate) fn new(
-        tx: ReadTx,
-        version: Option<Version>,
-        duration: Histogram,
-        open: OpenSnapshots,
-    ) -> SnapshotReader {
-        SnapshotReader {
-            image: bolt::copy::snapshot(&tx),
-            version,
-            opened: Instant::now(),
-            duration,
-            _open: open,
-        }
+    pub(crate) fn new(tx: ReadTx, version: Option<Version>, duration: Histogram) -> SnapshotReader {
+        SnapshotReader { image: bolt::copy::snapshot(&tx), version, opened: Instant::now(), duration }
     }
 
     /// Returns the size of the whole image in bytes.

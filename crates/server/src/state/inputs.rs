@@ -174,12 +174,8 @@ pub struct Unfolded {
 
 impl Unfolded {
     pub fn new(shared: &Arc<Shared>, entry_bytes: u64, chunk: Option<&Chunk>) -> Unfolded {
-        /// The key of a record, and its element in a leaf page.
-        const RECORD_OVERHEAD_BYTES: u64 = 33;
-        let records = chunk.into_iter().flat_map(Chunk::records);
-        let record_bytes = records.map(|record| record.value.len() as u64 + RECORD_OVERHEAD_BYTES).sum();
+        let record_bytes = chunk.map_or(0, |chunk| shared.space.add_records(chunk.records()));
         shared.file.add_unfolded(entry_bytes);
-        shared.space.add_unfolded(record_bytes);
         Unfolded { entry_bytes, record_bytes, shared: shared.clone() }
     }
 }
@@ -187,7 +183,7 @@ impl Unfolded {
 impl Drop for Unfolded {
     fn drop(&mut self) {
         self.shared.file.subtract_unfolded(self.entry_bytes);
-        self.shared.space.subtract_unfolded(self.record_bytes);
+        self.shared.space.update(|counts| counts.room.unfolded_bytes -= self.record_bytes);
     }
 }
 
@@ -206,6 +202,8 @@ pub enum BackendInput {
     },
     AwaitCompaction(oneshot::Sender<()>),
     Defragment(DefragReply),
+    /// Defragment, unless other maintenance is under way. Dropping the channel's sender cancels the copy.
+    DefragmentAutomatically(oneshot::Receiver<()>),
     Hash(oneshot::Sender<HashSource>),
     /// A `Snap` message to send together with the database file.
     SendSnapshot(Box<Message>),

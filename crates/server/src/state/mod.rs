@@ -24,7 +24,6 @@ pub mod shared;
 pub mod size;
 pub mod slow_syncs;
 pub mod space;
-pub mod streak;
 pub mod tokens;
 pub mod usage;
 pub mod version;

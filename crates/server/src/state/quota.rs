@@ -5,10 +5,10 @@
 
 use apply::Command;
 use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op};
+use space::Level;
 
 use crate::config::Maintenance;
 use crate::state::shared::Shared;
-use crate::state::space::Level;
 
 /// Estimated bytes per record in addition to its key and value.
 const KV_OVERHEAD: u64 = 256;

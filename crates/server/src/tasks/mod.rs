@@ -7,11 +7,9 @@ mod diagnosis;
 mod first_election;
 mod lease_checkpoints;
 mod lease_expiry;
-mod low_disk;
-mod no_space_alarm;
 mod publish;
-mod reserve_compaction;
 mod revision_times;
+mod space;
 
 use std::time::Duration;
 
@@ -28,6 +26,7 @@ impl Server {
         let mut stopping = self.stopping();
         let ready = async {
             publish::publish(self.clone()).await;
+            self.shared.space.ready_revision.get_or_init(|| self.view().revision());
             while self.cluster().version().is_none() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
@@ -49,11 +48,10 @@ impl Server {
         tasks.spawn_on(corruption::compare_compactions(self.clone()), runtime);
         tasks.spawn_on(cluster_version::monitor_versions(self.clone()), runtime);
         tasks.spawn_on(cluster_version::end_downgrade(self.clone()), runtime);
-        tasks.spawn_on(no_space_alarm::raise_when_wanted(self.clone()), runtime);
+        tasks.spawn_on(space::raise_alarm_when_wanted(self.clone()), runtime);
         tasks.spawn_on(diagnosis::diagnose_periodically(self.clone()), runtime);
         if self.config().maintenance == Maintenance::Auto {
-            tasks.spawn_on(no_space_alarm::follow_space(self.clone()), runtime);
-            tasks.spawn_on(reserve_compaction::compact_while_full(self.clone()), runtime);
+            tasks.spawn_on(space::follow_policy(self.clone()), runtime);
         }
         tasks
     }

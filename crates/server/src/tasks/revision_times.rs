@@ -1,32 +1,25 @@
-//! Keeps the times of recent revisions across restarts, while the NOSPACE alarm stands.
-//!
-//! Under the alarm `/health` fails, and a liveness probe may restart the member again and again. Without this file,
-//! the member would never run long enough to know which revisions are old enough to compact.
+//! Keeps the times of recent revisions across restarts. The file exists while kube-apiserver compacts the store.
 //!
 //! Each line has a Unix time in seconds and the revision at that time. The file is not synced, because a lost line
 //! only delays a compaction.
 
-use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use disk::{Disk, OpenMode};
-use mvcc::Revision;
+use space::Sample;
 
 use crate::stages::low_priority;
 use crate::state::shared::Shared;
 
-/// Unix times and revisions, oldest first.
-pub type Samples = VecDeque<(Duration, Revision)>;
-
 const FILE_NAME: &str = "revision-times";
-/// Several times the size of five minutes of samples.
+/// Several times the size of the policy's samples.
 const FILE_BYTES_MAX: usize = 64 << 10;
 
 /// Returns the saved samples up to the time and revision `now`, or `None` if there is no readable file.
-pub async fn load(shared: &Arc<Shared>, now: (Duration, Revision)) -> Option<Samples> {
+pub async fn load(shared: &Arc<Shared>, now: Sample) -> Option<Vec<Sample>> {
     let read = |disk: &dyn Disk, path: PathBuf| {
         let mut bytes = vec![0; FILE_BYTES_MAX];
         let len = disk.open(&path, OpenMode::ReadOnly)?.read_at(&mut bytes, 0)?;
@@ -36,32 +29,30 @@ pub async fn load(shared: &Arc<Shared>, now: (Duration, Revision)) -> Option<Sam
         Ok(text) => Some(parse(&text, now)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => {
-            tracing::warn!(%error, "failed to read member/{FILE_NAME}; a full store is compacted up to 5 minutes later");
+            tracing::warn!(%error, "failed to read member/{FILE_NAME}; a full store may need etcdctl compaction");
             None
         }
     }
 }
 
-/// Replaces the file. `now` is the current time on the samples' clock. They are converted to the wall clock, which may
-/// have been adjusted since the member started.
-pub async fn save(shared: &Arc<Shared>, samples: &Samples, now: Duration) -> io::Result<()> {
+/// Replaces or removes the file. `now` is the current time on the samples' clock. They are converted to the wall
+/// clock, which may have been adjusted since the member started.
+pub async fn save(shared: &Arc<Shared>, samples: Option<Vec<Sample>>, now: Duration) {
     let wall_now = shared.clock.unix_time();
     // Rounding up keeps a revision from seeming older than it is.
-    let secs = |time: Duration| (wall_now + time).saturating_sub(now).as_secs() + 1;
-    let line = |(time, revision): &(Duration, Revision)| format!("{} {}\n", secs(*time), revision.get());
-    let text: String = samples.iter().map(line).collect();
+    let secs = move |time: Duration| (wall_now + time).saturating_sub(now).as_secs() + 1;
     let write = move |disk: &dyn Disk, path: PathBuf| {
+        let Some(samples) = samples else { return disk.remove_file(&path) };
+        let text: String =
+            samples.iter().map(|(time, revision)| format!("{} {revision}\n", secs(*time))).collect();
         let file = disk.open(&path, OpenMode::Create)?;
         // A torn overwrite could pair an old time with a newer revision.
         file.set_len(0)?;
         file.write_at(text.as_bytes(), 0)
     };
-    with_file(shared, write).await
-}
-
-pub async fn remove(shared: &Arc<Shared>) {
-    // A file that stays is harmless, because its lines remain true.
-    with_file(shared, |disk, path| disk.remove_file(&path)).await.ok();
+    if let Err(error) = with_file(shared, write).await {
+        tracing::warn!(%error, "failed to update member/{FILE_NAME}; a restart may delay the compaction of a full store");
+    }
 }
 
 /// Runs `work` on another thread, except in a simulation.
@@ -78,20 +69,18 @@ async fn with_file<T: Send + 'static>(
 }
 
 /// Stops at the first line that is malformed, out of order or later than `now`.
-fn parse(text: &str, now: (Duration, Revision)) -> Samples {
+fn parse(text: &str, now: Sample) -> Vec<Sample> {
     let sample = |line: &str| {
         let (secs, revision) = line.strip_suffix('\n')?.split_once(' ')?;
-        Some((Duration::from_secs(secs.parse().ok()?), Revision::new(revision.parse().ok()?)?))
+        Some((Duration::from_secs(secs.parse().ok()?), revision.parse().ok()?))
     };
-    let is_ordered = |first: (Duration, Revision), second: (Duration, Revision)| {
-        first.0 <= second.0 && first.1 <= second.1
-    };
-    let mut samples = Samples::new();
+    let is_ordered = |first: Sample, second: Sample| first.0 <= second.0 && first.1 <= second.1;
+    let mut samples = Vec::new();
     for next in text.split_inclusive('\n').map_while(sample) {
-        if !is_ordered(next, now) || samples.back().is_some_and(|last| !is_ordered(*last, next)) {
+        if !is_ordered(next, now) || samples.last().is_some_and(|last| !is_ordered(*last, next)) {
             break;
         }
-        samples.push_back(next);
+        samples.push(next);
     }
     samples
 }
@@ -102,7 +91,7 @@ mod tests {
 
     #[test]
     fn only_whole_ordered_lines_from_the_past_are_read() {
-        let at = |secs, revision| (Duration::from_secs(secs), Revision::new(revision).unwrap());
+        let at = |secs, revision| (Duration::from_secs(secs), revision);
         for rest in ["", "30 7", "30\n", "\0\0 7\n30 7\n", "19 7\n", "30 5\n", "101 7\n", "30 51\n"] {
             let samples = parse(&format!("10 5\n20 6\n{rest}"), at(100, 50));
             assert_eq!(samples, [at(10, 5), at(20, 6)], "{rest:?}");

@@ -14,7 +14,7 @@ pub const VALUE_BYTES: usize = 1000;
 /// The history that its compactions leave, which fits every quota.
 pub const REVISIONS_KEPT: i64 = 80;
 
-pub const LOW_DISK: Option<Capacity> = Some(Capacity { total_bytes: 1 << 30, free_bytes: 1 << 20 });
+pub const LOW_DISK: Option<Capacity> = Some(Capacity::new(1 << 30, 1 << 18));
 
 /// Gives every fourth seed a quota that the workload sometimes exceeds between two compactions.
 pub fn draw_quota(seed: u64) -> Option<i64> {

@@ -1,10 +1,10 @@
-//! Each rule of `docs/maintenance.md` on whole members, with minutes and hours of simulated time.
+//! The space policy on whole members, with minutes and hours of simulated time.
 
 use std::time::Duration;
 
 use disk::{Capacity, Disk};
 use proto::etcdserverpb::{self as pb, request_op::Request};
-use server::{ClusterState, Credentials, Error, Maintenance, Server, Stage};
+use server::{AutoCompaction, ClusterState, Credentials, Error, Maintenance, Server, Stage};
 
 use super::World;
 use super::space::{LOW_DISK, has_condition};
@@ -263,97 +263,108 @@ async fn the_alarm_of_another_member_stays_until_it_is_removed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_low_disk_raises_the_alarm_only_while_the_majority_needs_it() {
+async fn a_low_disk_in_a_cluster_costs_only_the_leadership() {
     let mut script = Script::start(&[Maintenance::Auto; 3]).await;
     script.take_leadership().await;
-    script.0.slots[0].disk.report_capacity(LOW_DISK);
+    (0..2).for_each(|at| script.0.slots[at].disk.report_capacity(LOW_DISK));
     script.wait(20).await;
-    assert!(!script.server(0).is_leader() && has_condition(&script.server(0), "LowDisk"));
-    assert_eq!((script.put("k").await, script.put_at(1, put("k")).await), (REFUSED, Ok(())));
-    script.wait(2).await;
-    assert_eq!((script.put("k").await, script.alarms()), (Ok(()), 0));
+    assert!(script.server(2).is_leader() && has_condition(&script.server(0), "LowDisk"));
+    assert_eq!(script.put("first").await, Ok(()));
 
+    // Now the majority has no room.
     script.0.slots[2].end(&script.0.wires);
     script.wait(20).await;
-    assert_eq!(script.alarms(), 1);
-    script.0.start(2).unwrap();
-    script.wait(20).await;
-    assert_eq!(script.alarms(), 0);
-
     let term = script.server(0).raft().term();
-    for (capacity, alarms) in [(LOW_DISK, 3), (None, 0)] {
-        script.0.slots.iter().for_each(|slot| slot.disk.report_capacity(capacity));
-        script.wait(20).await;
-        assert_eq!(script.alarms(), alarms);
-    }
-    assert!(script.server(0).raft().term().0 <= term.0 + 2, "leadership goes round in circles");
+    script.wait(60).await;
+    assert_eq!((script.put("second").await, script.alarms()), (Ok(()), 0));
+    assert_eq!(script.server(0).raft().term(), term, "leadership goes round in circles");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_low_disk_hands_leadership_past_a_stuck_voter() {
-    for (stuck, healthy) in [(1, 2), (2, 1)] {
-        let mut script = Script::start(&[Maintenance::Auto; 3]).await;
-        script.take_leadership().await;
-        // It stays connected, but its stages get no turns.
-        let _stuck = script.0.slots[stuck].process.take();
-        script.0.slots[0].disk.report_capacity(LOW_DISK);
-        script.wait(20).await;
-        assert!(script.server(healthy).is_leader(), "member {stuck} is stuck");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_defragmentation_waits_for_disk_space_snapshots_and_the_hour() {
+async fn a_sole_voter_refuses_new_keys_and_then_all_puts_without_an_alarm() {
     let mut script = Script::start(&[Maintenance::Auto]).await;
-    let server = script.server(0);
-    script.0.slots[0].disk.report_capacity(Some(Capacity { total_bytes: 5_000_000, free_bytes: 110_000 }));
-    script.make_file_mostly_free().await;
-    script.wait(30).await;
-    let snapshot = script.run(server.snapshot()).await.unwrap();
-    script.0.slots[0].disk.report_capacity(None);
-    script.wait(30).await;
-    assert!(!script.is_defragmented());
-    drop(snapshot);
+    script.put("old").await.unwrap();
+    for (free_kib, new, old) in [(1500, REFUSED, Ok(())), (500, REFUSED, REFUSED), (3000, Ok(()), Ok(()))] {
+        script.0.slots[0].disk.report_capacity(Some(Capacity::new(1 << 30, free_kib << 10)));
+        script.wait(20).await;
+        assert_eq!((script.put("new").await, script.put("old").await, script.alarms()), (new, old, 0));
+    }
+}
 
-    // A snapshot also cancels a running copy.
-    while !server.file().is_defragmenting() {
+#[tokio::test(start_paused = true)]
+async fn members_defragment_one_after_the_other_and_the_leader_last() {
+    let mut script = Script::start(&[Maintenance::Auto; 3]).await;
+    script.take_leadership().await;
+    script.make_file_mostly_free().await;
+    let mut done: Vec<(usize, Duration)> = Vec::new();
+    for _ in 0..600 {
         script.step().await;
+        for at in 0..3 {
+            if script.server(at).file().size() < 100_000 && done.iter().all(|(other, _)| *other != at) {
+                done.push((at, script.0.clock.elapsed()));
+            }
+        }
     }
-    script.run(server.snapshot()).await.unwrap();
-    script.wait(58).await;
-    assert!(!script.is_defragmented());
-    script.wait(4).await;
-    assert!(script.is_defragmented());
-
-    script.make_file_mostly_free().await;
-    script.wait(3500).await;
-    assert!(!script.is_defragmented());
-    script.wait(100).await;
-    assert!(script.is_defragmented());
+    assert!(done.len() == 3 && done[2].0 == 0, "{done:?}");
+    assert!(done.windows(2).all(|pair| pair[1].1 >= pair[0].1 + Duration::from_secs(2)), "{done:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_low_disk_allows_a_defragmentation_that_fits() {
+async fn a_routine_copy_waits_for_disk_space() {
     let mut script = Script::start(&[Maintenance::Auto]).await;
     script.make_file_mostly_free().await;
-    script.0.slots[0].disk.report_capacity(Some(Capacity { total_bytes: 50 << 30, free_bytes: 900 << 20 }));
-    script.wait(15).await;
-    assert!(script.server(0).is_low_on_disk() && script.is_defragmented());
+    for (free_kib, is_defragmented) in [(2900, false), (3200, true)] {
+        script.0.slots[0].disk.report_capacity(Some(Capacity::new(20_000 << 10, free_kib << 10)));
+        script.wait(30).await;
+        assert_eq!(script.is_defragmented(), is_defragmented);
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_small_gain_is_enough_for_a_defragmentation_that_cures_a_low_disk() {
-    let mut script = Script::start(&[Maintenance::Auto]).await;
-    for key in (0..20).map(|number| format!("k{number}")).chain(vec!["k0".to_owned(); 10]) {
-        script.put(&key).await.unwrap();
-    }
-    script.compact().await;
-    let size = script.server(0).file().size();
-    for (missing_bytes, shrinks) in [(0, false), (1 << 20, false), (100_000, true)] {
-        let capacity = Capacity { total_bytes: 50 << 30, free_bytes: (1 << 30) - missing_bytes };
-        script.0.slots[0].disk.report_capacity(Some(capacity));
+async fn updates_pass_throughout_a_clean_up_and_a_restart() {
+    for key_bytes in [20, 300, 1300, 2100, 5000] {
+        let mut script = Script::start(&[Maintenance::Auto]).await;
+        let server = script.server(0);
+        let short = |key: String| pb::PutRequest { key: key.into(), value: "v".into(), ..Default::default() };
+        let heartbeat = || short("heartbeat".to_owned());
+        script.put_at(0, heartbeat()).await.unwrap();
+        let count = 30_000 / (key_bytes + 50);
+        for first in (0..).step_by(count) {
+            let puts: Vec<_> = (first..first + count)
+                .map(|n| Request::RequestPut(short(format!("e{n:0key_bytes$}"))))
+                .collect();
+            if script.run(server.txn(if_missing("none", &puts, &[]))).await.is_err() {
+                break;
+            }
+        }
+        let delete = pb::DeleteRangeRequest { key: "e".into(), range_end: "f".into(), prev_kv: false };
+        script.run(server.delete_range(delete)).await.unwrap();
+        drop(server);
+        for restarts in [false, false, true] {
+            assert_eq!(script.put_at(0, heartbeat()).await, Ok(()), "keys of {key_bytes} bytes");
+            if restarts {
+                script.restart();
+            }
+            script.wait(5).await;
+        }
+        assert_eq!(script.put_at(0, heartbeat()).await, Ok(()), "keys of {key_bytes} bytes");
+        assert!(script.percent_in_use() > 150 && script.alarms() == 0);
+
+        // Updates still raise the alarm, within a fifth of the quota.
+        let mut updates = 0;
+        while script.put("heartbeat").await.is_ok() {
+            updates += 1;
+        }
+        assert!(
+            updates * 15_000 < QUOTA_BYTES / 5 && script.alarms() == 1,
+            "{updates} updates, {key_bytes} bytes"
+        );
+
+        // The compaction takes the tombstones out of the count, too.
+        script.compact().await;
         script.wait(15).await;
-        assert_eq!(script.server(0).file().size() < size - 100_000, shrinks, "{missing_bytes} bytes missing");
+        script.fill(|number| format!("k{number}")).await;
+        assert!((95..110).contains(&script.percent_in_use()), "{} %", script.percent_in_use());
     }
 }
 
@@ -367,38 +378,52 @@ async fn gaps_inside_pages_do_not_keep_the_store_full() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn gaps_that_a_restart_has_forgotten_are_found_on_trial() {
+async fn gaps_are_closed_after_a_restart_too() {
     let mut script = Script::start(&[Maintenance::Auto]).await;
     script.fill_and_leave_gaps().await;
     script.restart();
-    script.wait(890).await;
+    script.wait(5).await;
     assert_eq!(script.put("new").await, REFUSED);
     script.wait(20).await;
     assert_eq!(script.put("new").await, Ok(()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_stays_full_has_one_trial_an_hour_and_keeps_its_turn() {
+async fn an_automatic_copy_that_gains_nothing_is_discarded() {
     let mut script = Script::start(&[Maintenance::Auto]).await;
-    let server = script.server(0);
-    let defragmentations = || server.metrics().disk.backend_defrag.get_sample_count();
     script.fill(|number| format!("k{number}")).await;
-    // Go well above the quota with new keys on a short lease, and then detach them from it.
-    let (lease, _) = script.run(server.lease_grant(None, 60)).await.unwrap();
-    for key in ["x", "y", "z", "zz"] {
-        script.put_at(0, pb::PutRequest { lease: lease.0, ..put(key) }).await.unwrap();
-        script.put_at(0, put(key)).await.unwrap();
-        script.compact().await;
-    }
-    for (secs, count) in [(910, 1), (3500, 1), (110, 2)] {
-        script.wait(secs).await;
-        assert_eq!((defragmentations(), script.put("new").await), (count, REFUSED));
-    }
-    let delete = pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
-    script.run(server.delete_range(delete)).await.unwrap();
+    let server = script.server(0);
+    script.put("k0").await.unwrap();
     script.compact().await;
-    script.wait(15).await;
-    assert_eq!(defragmentations(), 3);
+    script.run(server.defragment()).await.unwrap();
+    let size = server.file().size();
+    let mut has_copied = false;
+    for _ in 0..200 {
+        script.step().await;
+        has_copied |= server.file().is_defragmenting();
+    }
+    let kept = server.metrics().disk.backend_defrag.get_sample_count();
+    assert_eq!((has_copied, kept, server.file().size()), (true, 1, size));
+    let slot = &script.0.slots[0];
+    assert!(!slot.disk.exists(&slot.config.snap_dir().join("db.tmp.defrag")).unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn history_is_kept_for_a_configured_retention_or_an_apiserver_that_is_gone() {
+    for has_retention in [true, false] {
+        let mut script = Script::start(&[Maintenance::Auto]).await;
+        script.put("compact_rev_key").await.unwrap();
+        if has_retention {
+            script.0.slots[0].config.auto_compaction =
+                AutoCompaction::Periodic(Duration::from_secs(24 * 3600));
+        }
+        script.wait(if has_retention { 5 } else { 910 }).await;
+        script.restart();
+        script.wait(5).await;
+        script.fill(|_| "k".to_owned()).await;
+        script.wait(600).await;
+        assert_eq!((script.alarms(), script.server(0).view().compact_revision()), (1, None));
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -421,5 +446,6 @@ async fn a_member_that_its_probe_restarts_under_the_alarm_still_compacts() {
         script.wait(40).await;
     }
     assert_eq!((script.alarms(), script.put("new").await), (0, Ok(())));
+    script.wait(910).await;
     assert!(!has_file(&script));
 }

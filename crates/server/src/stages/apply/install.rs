@@ -78,6 +78,7 @@ impl ApplyStage {
         shared.publish_auth(&state.auth);
         let old = self.state.replace_with(state);
         self.free(old);
+        shared.space.count_tombstones(&shared.views.load());
         // The leader may have sent its file in the middle of a compaction.
         self.index_compaction = IndexCompactionState::Unfinished;
         *shared.lessor.lock() = lessor;

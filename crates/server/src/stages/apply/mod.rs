@@ -184,6 +184,7 @@ impl ApplyStage {
         runtime: Handle,
         start: Start,
     ) -> ApplyStage {
+        shared.space.count_tombstones(&shared.views.load());
         let is_below_its_release =
             state.cluster.version().is_some_and(|version| version < own_version().without_patch());
         ApplyStage {

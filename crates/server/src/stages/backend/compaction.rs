@@ -8,7 +8,6 @@ use golang::number::human_bytes;
 use mvcc::{CompactionJob, CompactionPlan, Revision, compact_revision_to_bytes};
 use storage::{Bucket, Buckets, FINISHED_COMPACT, Write};
 
-use super::pacer::LoadGauge;
 use super::{BackendStage, commit};
 use crate::stages::low_priority::{self, Throttle};
 use crate::state::failure::FailureKind;
@@ -34,9 +33,6 @@ enum Step {
 /// How often to check whether the hash is finished.
 const HASH_POLL: Duration = Duration::from_millis(5);
 
-/// A hash of a small store ends within this time, and is not slowed down.
-const UNPACED_HASH_TIME: Duration = Duration::from_millis(250);
-
 impl Compaction {
     /// Resumes an interrupted compaction. Skips the hash, because some records are already deleted.
     pub fn resume(plan: CompactionPlan, shared: &Shared) -> Compaction {
@@ -50,21 +46,15 @@ impl Compaction {
         }
     }
 
-    fn begin(plan: CompactionPlan, shared: Arc<Shared>, mut load: LoadGauge) -> Compaction {
+    fn begin(plan: CompactionPlan, shared: Arc<Shared>) -> Compaction {
         let now = shared.clock.elapsed();
         let revision = plan.revision();
         let view = shared.views.load();
         let hasher = low_priority::spawn_with("hash", plan, move |plan| {
             let started = Instant::now();
             let mut throttle = Throttle::begin();
-            let mut pause = || {
-                throttle.rest_when_due(|worked| {
-                    load.observe(shared.clock.elapsed(), shared.raft.applied());
-                    if started.elapsed() > UNPACED_HASH_TIME && !shared.space.refuses_new_keys() {
-                        thread::sleep(load.pause_of_hash(worked));
-                    }
-                });
-            };
+            let mut pause =
+                || throttle.rest_when_due(|worked| thread::sleep(shared.space.pause_after(worked)));
             match plan.hash(&view, &mut pause) {
                 Ok(hash) => {
                     let took = started.elapsed();
@@ -102,7 +92,7 @@ impl BackendStage {
         if self.compaction.is_some() {
             self.next_compactions.push_back(plan);
         } else {
-            self.compaction = Some(Compaction::begin(plan, self.shared.clone(), self.load));
+            self.compaction = Some(Compaction::begin(plan, self.shared.clone()));
         }
     }
 
@@ -141,35 +131,26 @@ impl BackendStage {
             Step::Deleting(job) => job,
         };
         let limit = self.shared.config.compaction_batch_limit;
-        let is_urgent = !self.next_compactions.is_empty() || self.shared.space.refuses_new_keys();
-        let places = self.load.places_per_slice();
-        let slice = job.next_slice(if is_urgent { limit } else { job.count_within(limit, places) });
-        let slice: Vec<_> = slice.iter().map(|key| key.to_bytes()).collect();
+        let slice: Vec<_> = job.next_slice(limit).iter().map(|key| key.to_bytes()).collect();
         if slice.is_empty() {
             let took = self.shared.clock.elapsed() - compaction.started;
             return self.finish_compaction(job.revision(), compaction.deleted, took);
         }
-        let (live_bytes, mut record_bytes) = (self.db.stats().live_bytes(), 0);
         let mut tx = self.db.begin_write()?;
         if let Some(records) = self.db.begin_read().bucket(Bucket::Key.name())? {
-            tx.evict_afterwards(records.prefetch(slice.iter().map(|key| &key[..]))?);
-            for key in &slice {
-                record_bytes += records.get(key)?.map_or(0, |value| (key.len() + value.len()) as u64);
-            }
+            records.prefetch(slice.iter().map(|key| &key[..]))?;
         }
         let buckets = Buckets::open(&mut tx)?;
         for key in &slice {
             tx.delete(buckets.id(Bucket::Key), key)?;
         }
         commit::measured(tx, &self.shared)?;
-        self.upkeep.note_compacted(record_bytes, live_bytes.saturating_sub(self.db.stats().live_bytes()));
         self.rebase_views()?;
         compaction.step = Step::Deleting(job);
         compaction.deleted += slice.len() as u64;
         let sleep = self.shared.config.compaction_sleep_interval.mul_f64(slice.len() as f64 / limit as f64);
         let now = self.shared.clock.elapsed();
-        let least_sleep = if is_urgent { Duration::ZERO } else { self.load.pause_of_deletes(now - began) };
-        compaction.next_slice = now + sleep.max(least_sleep);
+        compaction.next_slice = now + sleep.max(self.shared.space.pause_after(now - began));
         let metrics = &self.shared.metrics.mvcc;
         metrics.db_compaction_keys.inc_by(slice.len() as u64);
         metrics.db_compaction_pause.observe(pause.elapsed().as_secs_f64() * 1000.0);
@@ -186,6 +167,7 @@ impl BackendStage {
             self.start_compaction(plan);
         }
         self.fold()?;
+        self.shared.space.update(|counts| counts.tombstones.compacted(revision.get()));
         let metrics = &self.shared.metrics.mvcc;
         metrics.db_compaction_total.observe(took.as_secs_f64() * 1000.0);
         metrics.db_compaction_last.set(self.shared.clock.unix_time().as_secs() as i64);

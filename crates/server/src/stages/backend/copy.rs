@@ -8,7 +8,6 @@ use std::cmp::Ordering;
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use bolt::copy::Slice;
 use bolt::{BucketId, Cursor, Db, Entry, Options, ReadTx, WriteTx};
 use disk::{Disk, OpenMode};
 use storage::Bucket;
@@ -19,7 +18,7 @@ use super::defrag::io_error;
 const SLICE_BYTES: usize = 1 << 20;
 
 /// Called between slices. It may sleep, or return `Break` to cancel the copy.
-pub type Pace<'a> = &'a mut dyn FnMut() -> ControlFlow<(), Slice>;
+pub type Pace<'a> = &'a mut dyn FnMut() -> ControlFlow<()>;
 
 /// Writes the live pages of `tx` to a new file, complete and durable.
 pub fn copy_to(disk: &dyn Disk, tx: &ReadTx, path: &Path, pace: Pace<'_>) -> bolt::Result<()> {
@@ -83,7 +82,7 @@ impl Copy {
 
     /// Brings all buckets up to date with `tx`. The result can replace the database file.
     pub fn complete(mut self, tx: &ReadTx) -> bolt::Result<Db> {
-        let pace: Pace<'_> = &mut || ControlFlow::Continue(Slice::Long);
+        let pace: Pace<'_> = &mut || ControlFlow::Continue(());
         self.add_records(tx, pace)?;
         let before = self.db.begin_read();
         let mut buckets = tx.root().cursor();
@@ -150,13 +149,12 @@ struct SliceWriter<'a> {
     bucket: &'a [u8],
     slice: Option<(WriteTx, BucketId)>,
     slice_bytes: usize,
-    slice_bytes_max: usize,
     bytes: u64,
 }
 
 impl<'a> SliceWriter<'a> {
     fn new(db: &'a Db, bucket: &'a [u8]) -> SliceWriter<'a> {
-        SliceWriter { db, bucket, slice: None, slice_bytes: 0, slice_bytes_max: SLICE_BYTES, bytes: 0 }
+        SliceWriter { db, bucket, slice: None, slice_bytes: 0, bytes: 0 }
     }
 
     fn put(&mut self, key: &[u8], value: &[u8], pace: Pace<'_>) -> bolt::Result<()> {
@@ -189,13 +187,11 @@ impl<'a> SliceWriter<'a> {
     fn count(&mut self, bytes: usize, pace: Pace<'_>) -> bolt::Result<()> {
         self.bytes += bytes as u64;
         self.slice_bytes += bytes;
-        if self.slice_bytes < self.slice_bytes_max {
+        if self.slice_bytes < SLICE_BYTES {
             return Ok(());
         }
         self.commit()?;
-        let next = pace().continue_value().ok_or(bolt::Error::Stopped)?;
-        self.slice_bytes_max = SLICE_BYTES.min(next as usize);
-        Ok(())
+        pace().continue_value().ok_or(bolt::Error::Stopped)
     }
 
     fn commit(&mut self) -> bolt::Result<()> {
@@ -266,7 +262,7 @@ mod tests {
             (0..choices.below(4)).for_each(|_| fold(&db, &mut choices, &mut revision));
 
             let first = db.begin_read();
-            let mut pace = || ControlFlow::Continue(Slice::Long);
+            let mut pace = || ControlFlow::Continue(());
             let mut copy = Copy::make(&disk, &first, Path::new("copy"), options(&config), &mut pace).unwrap();
             for _ in 0..choices.below(4) {
                 fold(&db, &mut choices, &mut revision);
@@ -291,7 +287,7 @@ mod tests {
         let db = Db::open(file, options(&config)).unwrap();
         make_buckets(&db).unwrap();
         let (mut choices, mut revision) = (Choices(5), 0);
-        let mut go_on = || ControlFlow::Continue(Slice::Long);
+        let mut go_on = || ControlFlow::Continue(());
         let mut copy =
             Copy::make(&disk, &db.begin_read(), Path::new("copy"), options(&config), &mut go_on).unwrap();
         (0..20).for_each(|_| fold(&db, &mut choices, &mut revision));

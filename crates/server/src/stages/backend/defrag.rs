@@ -16,10 +16,10 @@ use bolt::{Db, Options};
 use disk::Disk;
 use golang::number::human_bytes;
 use mvcc::Revision;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::copy::Copy;
 use super::open::{options, warn_of_small_mapping};
-use super::pacer::{CopyPacer, LoadGauge};
 use super::{BackendStage, Mode};
 use crate::error::Error;
 use crate::stages::low_priority;
@@ -50,16 +50,11 @@ pub struct Defrag {
     cancel: Arc<AtomicBool>,
     copy: PathBuf,
     replies: Vec<DefragReply>,
+    /// `Some` for an automatic defragmentation, which is cancelled when this channel closes.
+    wanted: Option<oneshot::Receiver<()>>,
     started: Instant,
     size_before: i64,
     in_use_before: i64,
-}
-
-impl Defrag {
-    /// Returns whether the member started it by itself.
-    pub fn is_automatic(&self) -> bool {
-        self.replies.is_empty()
-    }
 }
 
 pub fn io_error(action: &'static str, error: std::io::Error) -> bolt::Error {
@@ -73,27 +68,23 @@ struct Copier {
     path: PathBuf,
     options: Options,
     shared: Arc<Shared>,
-    load: LoadGauge,
+    is_paced: bool,
     cancel: Arc<AtomicBool>,
 }
 
 impl Copier {
     fn run(self) -> bolt::Result<Copy> {
         let clock = &self.shared.clock;
-        let (mut pacer, mut slice_began) = (CopyPacer::new(self.load), clock.elapsed());
+        let mut slice_began = clock.elapsed();
         let mut pace = || {
             if self.cancel.load(Ordering::Relaxed) {
                 return ControlFlow::Break(());
             }
-            let now = clock.elapsed();
-            pacer.load.observe(now, self.shared.raft.applied());
-            let (pause, slice) = pacer.after_slice(now - slice_began);
-            // Compactions wait for the copy, and a full store needs both.
-            if !self.shared.space.refuses_new_keys() {
-                thread::sleep(pause);
+            if self.is_paced {
+                thread::sleep(self.shared.space.pause_after(clock.elapsed() - slice_began));
             }
             slice_began = clock.elapsed();
-            ControlFlow::Continue(slice)
+            ControlFlow::Continue(())
         };
         let tx = self.db.begin_read();
         let mut copy = Copy::make(self.disk.as_ref(), &tx, &self.path, self.options, &mut pace)?;
@@ -137,7 +128,7 @@ impl BackendStage {
             let replies = self.defrag_requests.drain(..due).map(|request| request.reply);
             let replies: Vec<_> = replies.filter(|reply| !reply.is_closed()).collect();
             if !replies.is_empty() {
-                self.start_defrag(replies);
+                self.start_defrag(replies, None);
             }
         }
         self.publish_defrag_state();
@@ -151,7 +142,25 @@ impl BackendStage {
         self.shared.file.set_defragmenting(is_in_flight);
     }
 
-    pub(super) fn start_defrag(&mut self, replies: Vec<DefragReply>) {
+    pub(super) fn start_automatic_defrag(&mut self, wanted: oneshot::Receiver<()>) {
+        if matches!(self.mode, Mode::Serving) && !self.caller_waits() {
+            tracing::info!("starting an automatic defragmentation");
+            self.start_defrag(Vec::new(), Some(wanted));
+        }
+    }
+
+    pub(super) fn cancel_automatic_defrag_when_unwanted(&mut self) {
+        let caller_waits = self.caller_waits();
+        let Mode::Defragmenting(Defrag { wanted: Some(wanted), .. }) = &mut self.mode else { return };
+        if caller_waits || wanted.try_recv() == Err(TryRecvError::Closed) {
+            let reason =
+                if caller_waits { "a client waits for other maintenance" } else { "the disk is filling up" };
+            tracing::info!(reason, "cancelled the automatic defragmentation");
+            self.abandon_defrag();
+        }
+    }
+
+    fn start_defrag(&mut self, replies: Vec<DefragReply>, wanted: Option<oneshot::Receiver<()>>) {
         let copy = self.path.with_file_name(COPY_NAME);
         let cancel = Arc::new(AtomicBool::new(false));
         let copier = Copier {
@@ -160,7 +169,7 @@ impl BackendStage {
             path: copy.clone(),
             options: options(&self.shared.config),
             shared: self.shared.clone(),
-            load: self.load,
+            is_paced: wanted.is_some(),
             cancel: cancel.clone(),
         };
         let copier = match low_priority::spawn("defrag", move || copier.run()) {
@@ -186,6 +195,7 @@ impl BackendStage {
             cancel,
             copy,
             replies,
+            wanted,
             started: Instant::now(),
             size_before,
             in_use_before,
@@ -196,8 +206,16 @@ impl BackendStage {
         if !self.mode.defrag().is_some_and(|defrag| self.is_done(&defrag.copier)) {
             return Ok(());
         }
-        let Some(Defrag { copier, cancel: _, copy: path, replies, started, size_before, in_use_before }) =
-            self.mode.take_defrag()
+        let Some(Defrag {
+            copier,
+            cancel: _,
+            copy: path,
+            replies,
+            wanted,
+            started,
+            size_before,
+            in_use_before,
+        }) = self.mode.take_defrag()
         else {
             return Ok(());
         };
@@ -205,6 +223,12 @@ impl BackendStage {
         self.fold()?;
         let copied = copier.join().expect("the copier does not panic");
         let completed = copied.and_then(|copy| copy.complete(&self.db.begin_read()));
+        let is_smaller = |copy: &Db| copy.stats().size_bytes() < self.db.stats().size_bytes();
+        if wanted.is_some() && completed.as_ref().is_ok_and(|copy| !is_smaller(copy)) {
+            tracing::info!("the automatic defragmentation gains nothing; discarding its copy");
+            self.disk.remove_file(&path).ok();
+            return Ok(());
+        }
         let renamed = completed.and_then(|db| {
             let renamed = self.disk.rename(&path, &self.path);
             renamed.map(|()| db).map_err(|error| io_error("rename the copy", error))
@@ -240,7 +264,6 @@ impl BackendStage {
         warn_of_small_mapping(&db, &self.shared.config);
         self.shared.file.pins.note_replaced(self.db.stats().size_bytes());
         self.db = db;
-        self.upkeep.note_new_file();
         self.rebase_views()
     }
 

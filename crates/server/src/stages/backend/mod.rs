@@ -10,7 +10,7 @@
 //! - Compactions run one at a time, in revision order. They pause during a defragmentation.
 //! - A defragmentation waits for the compactions that were unfinished when it was requested, for a running
 //!   defragmentation, and for an installation. Requests that become due together share one run.
-//! - An automatic defragmentation gives way to all work that a caller waits for: see `upkeep.rs`.
+//! - An automatic defragmentation is cancelled when a caller waits for a compaction or defragmentation.
 //! - The installation of a snapshot goes first. It drops waiting batches and compactions, and cancels and
 //!   requeues a running defragmentation. Other inputs, except `Stop`, wait until the apply stage has switched
 //!   to the new file.
@@ -21,14 +21,13 @@ mod copy;
 mod defrag;
 mod install;
 mod open;
-mod pacer;
 pub(crate) mod restore;
 pub(crate) mod snap_file;
-mod upkeep;
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -37,6 +36,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, select};
 use membership::Version;
 use mvcc::RevisionPair;
 use raft::{ConfState, Index};
+use space::Room;
 use storage::{
     Applied, Bucket, Buckets, CONF_STATE, CONSISTENT_INDEX, FileSource, STORAGE_VERSION, TERM, Write,
     conf_state_json, purge_snap_files, storage_version,
@@ -44,20 +44,21 @@ use storage::{
 use tokio::sync::oneshot;
 
 use crate::state::failure::FailureKind;
-use crate::state::image::{HashSource, OpenSnapshots, SnapshotReader};
+use crate::state::image::{HashSource, SnapshotReader};
 use crate::state::inlet::Inlet;
 use crate::state::inputs::{BackendInput, Batch, LogInput};
 use crate::state::shared::{Flow, Shared};
 use compaction::Compaction;
 use defrag::{Defrag, DefragRequest};
-use pacer::LoadGauge;
-use upkeep::Upkeep;
 
 pub(crate) use copy::copy_to;
 pub(crate) use open::{options, warn_of_small_mapping};
 
 /// How many times per batch interval the waiting batches are checked against the batch limit.
 const POLLS_PER_INTERVAL: u32 = 4;
+
+/// The longest time between two turns, and between two measurements of the disks.
+const IDLE: Duration = Duration::from_millis(250);
 
 /// The backend's connections to the other stages.
 pub struct Queues {
@@ -90,10 +91,7 @@ pub struct BackendStage {
     mode: Mode,
     /// Oldest first.
     defrag_requests: Vec<DefragRequest>,
-    open_snapshots: OpenSnapshots,
-    upkeep: Upkeep,
-    /// Observed at each turn, so that maintenance has the right pace from its start.
-    load: LoadGauge,
+    next_measurement: Duration,
 }
 
 /// The state of the database file.
@@ -145,8 +143,7 @@ impl BackendStage {
     ) -> BackendStage {
         let Queues { batches, inputs, to_log } = queues;
         let compaction = unfinished_compaction.map(|plan| Compaction::resume(plan, &shared));
-        let load = LoadGauge::new(shared.clock.elapsed(), shared.raft.applied());
-        BackendStage {
+        let mut stage = BackendStage {
             db,
             path,
             disk,
@@ -163,15 +160,14 @@ impl BackendStage {
             compaction_waiters: Vec::new(),
             mode: Mode::Serving,
             defrag_requests: Vec::new(),
-            open_snapshots: OpenSnapshots::default(),
-            upkeep: Upkeep::default(),
-            load,
-        }
+            next_measurement: Duration::ZERO,
+        };
+        stage.note_sizes();
+        stage
     }
 
     /// Runs until `Stop` arrives. An error on the database file stops the member.
     pub fn run(mut self) {
-        self.begin();
         loop {
             let input = match self.next_input() {
                 Ok(input) => Some(input),
@@ -191,18 +187,12 @@ impl BackendStage {
         }
     }
 
-    /// Publishes the file's size. Call this before the first turn.
-    pub fn begin(&self) {
-        self.note_sizes();
-    }
-
     /// Handles one input (`first`, or else the next queued one) and any work that is due. Does not wait for
     /// input.
     pub fn turn(&mut self, first: Option<BackendInput>) -> Flow {
         let input = first.or_else(|| self.inputs.try_recv().ok());
         // Receive batches after the input, so that all batches sent before it are included.
         self.receive_batches();
-        self.load.observe(self.shared.clock.elapsed(), self.shared.raft.applied());
         self.work(input).unwrap_or_else(|error| {
             self.shared
                 .fail(FailureKind::Database, format!("database file {}: {error}", self.path.display()));
@@ -225,15 +215,18 @@ impl BackendStage {
             Some(input) => self.handle(input)?,
             None => {}
         }
-        self.cancel_defrag_when_in_the_way();
+        self.cancel_automatic_defrag_when_unwanted();
         self.finish_defrag_when_copied()?;
-        self.keep_up();
         if self.fold_is_due() {
             self.fold()?;
         }
         self.compact_when_due()?;
         self.answer_compaction_waiters();
         self.start_defrag_when_due();
+        self.note_maintenance();
+        if self.shared.clock.elapsed() >= self.next_measurement {
+            self.note_sizes();
+        }
         Ok(Flow::Continue)
     }
 
@@ -287,7 +280,6 @@ impl BackendStage {
     }
 
     fn time_to_next_task(&self) -> Duration {
-        const IDLE: Duration = upkeep::INTERVAL;
         const COPYING: Duration = Duration::from_millis(20);
         let interval = self.shared.config.backend_batch_interval;
         let now = self.shared.clock.elapsed();
@@ -319,7 +311,7 @@ impl BackendStage {
                 if let Some(plan) = unfinished_compaction {
                     self.compaction = Some(Compaction::resume(plan, &self.shared));
                 }
-                self.upkeep.note_new_file();
+                self.note_sizes();
                 self.renew_defrag_requests();
                 for input in deferred {
                     self.handle(input)?;
@@ -340,6 +332,10 @@ impl BackendStage {
             BackendInput::Defragment(reply) => {
                 self.fold()?;
                 self.request_defrag(reply);
+            }
+            BackendInput::DefragmentAutomatically(wanted) => {
+                self.fold()?;
+                self.start_automatic_defrag(wanted);
             }
             BackendInput::Hash(done) => {
                 self.fold()?;
@@ -373,7 +369,7 @@ impl BackendStage {
 
     fn open_snapshot(&self, tx: bolt::ReadTx) -> bolt::Result<SnapshotReader> {
         let (version, duration) = (storage_version(&tx)?, self.shared.metrics.disk.backend_snapshot.clone());
-        Ok(SnapshotReader::new(tx, version, duration, self.open_snapshots.clone()))
+        Ok(SnapshotReader::new(tx, version, duration))
     }
 
     /// Returns whether to join `thread` now. A simulation always joins, so that it does not depend on real
@@ -387,7 +383,6 @@ impl BackendStage {
         !self.mode.is_installing()
             && self.waiting_since.is_some_and(|since| {
                 self.waiting_ops >= config.backend_batch_limit
-                    || self.shared.space.wants_fold()
                     || self.shared.clock.elapsed().saturating_sub(since) >= config.backend_batch_interval
             })
     }
@@ -403,14 +398,8 @@ impl BackendStage {
         let mut tx = self.db.begin_write()?;
         let buckets = Buckets::open(&mut tx)?;
         write_batches(&mut tx, &buckets, &batches)?;
-        // The copy keeps the disk busy, and will replace this file.
-        if self.mode.defrag().is_some() && self.file_may_grow() {
-            tx.write_in_one_run();
-        }
         commit::measured(tx, &self.shared)?;
         batches.iter_mut().for_each(|batch| batch.unfolded = None);
-        // Until this is published, the used space lacks the folded records.
-        self.shared.space.set_file_bytes(self.db.stats().live_bytes());
         if let Some(chunk) = batches.iter().rev().find_map(|batch| batch.chunk.as_ref()) {
             self.folded = Some(chunk.last());
         }
@@ -429,16 +418,39 @@ impl BackendStage {
         Ok(())
     }
 
-    fn note_sizes(&self) {
+    fn note_sizes(&mut self) {
         let stats = self.db.stats();
         let (size, in_use) = (stats.size_bytes() as i64, stats.in_use_bytes() as i64);
         self.shared.file.set(size, in_use, stats.open_readers as i64);
         self.shared.file.pins.set_pending_bytes(stats.in_use_bytes() - stats.live_bytes());
-        self.shared.space.set_file_bytes(stats.live_bytes());
+        let config = &self.shared.config;
+        let (file_disk, log_disk) =
+            (self.disk.capacity(&config.snap_dir()), self.disk.capacity(&config.wal_dir()));
+        self.next_measurement = self.shared.clock.elapsed() + IDLE;
+        // During an installation, the tombstones that are counted belong to the old file.
+        if !self.mode.is_installing() {
+            let (file_bytes, live_bytes) = (stats.size_bytes(), stats.live_bytes());
+            self.shared
+                .space
+                .update(|it| it.room = Room { file_disk, log_disk, file_bytes, live_bytes, ..it.room });
+        }
         let metrics = &self.shared.metrics.mvcc;
         metrics.db_total_size.set(size);
         metrics.db_total_size_in_use.set(in_use);
         metrics.db_open_read_transactions.set(stats.open_readers as i64);
+    }
+
+    fn note_maintenance(&self) {
+        let (space, is_compacting) = (&self.shared.space, self.compaction.is_some());
+        let compaction_waits =
+            !self.next_compactions.is_empty() || (is_compacting && self.mode.defrag().is_some());
+        space.is_compacting.store(is_compacting, Ordering::Relaxed);
+        space.is_awaited.store(self.caller_waits() || compaction_waits, Ordering::Relaxed);
+    }
+
+    /// Returns whether a caller waits for a compaction, or for a defragmentation that has not begun.
+    fn caller_waits(&self) -> bool {
+        (self.compaction.is_some() && !self.compaction_waiters.is_empty()) || !self.defrag_requests.is_empty()
     }
 
     /// Records that the database file is durable up to `applied`: first in a `.snap` file, then in the WAL,

@@ -25,7 +25,7 @@ pub fn check(member: &Member, cluster: Option<&Cluster>, report: &mut Report) ->
     let data_dir = Path::new(&settings.data_dir_or_default()).to_owned();
     let db = report.require(Check::DataDir, launch.locate(data_dir.join("member/snap/db")))?;
     let data_dir = launch.locate(&data_dir).unwrap_or(data_dir);
-    let space = check_space(&data_dir, &db, settings.maintenance == "auto", report).map_err(|error| {
+    let space = check_space(&data_dir, &db, report).map_err(|error| {
         let error = system_error::on_path("stat", &db, &error);
         format!("{error}: run the check as root on the member's machine, and check --data-dir")
     });
@@ -71,12 +71,13 @@ fn read_log(dir: &Path) -> Result<(Metadata, ReadLog), Box<dyn std::error::Error
 }
 
 /// Checks the room for two copies of the database: a snapshot from the leader, and a defragmentation.
-fn check_space(data_dir: &Path, db: &Path, is_automatic: bool, report: &mut Report) -> std::io::Result<()> {
+fn check_space(data_dir: &Path, db: &Path, report: &mut Report) -> std::io::Result<()> {
     let (db_bytes, shown) = (db.metadata()?.len(), data_dir.display());
     match RealDisk.capacity(db) {
         Some(disk) => {
-            let (status, room, needed) = judge_space(disk, db_bytes, is_automatic);
-            let text = format!("{room} in {shown} (needs {}, has {})", size(needed), size(disk.free_bytes));
+            let (status, room, needed) = judge_space(disk, db_bytes);
+            let text =
+                format!("{room} in {shown} (needs {}, has {})", size(needed), size(disk.writable_bytes()));
             report.push(Check::Space, status, text);
         }
         None => {
@@ -86,14 +87,11 @@ fn check_space(data_dir: &Path, db: &Path, is_automatic: bool, report: &mut Repo
     Ok(())
 }
 
-/// Returns the verdict, its text and the bytes needed. With automatic maintenance, a low disk refuses new keys.
-fn judge_space(disk: Capacity, db_bytes: u64, is_automatic: bool) -> (Status, &'static str, u64) {
+/// Returns the verdict, its text and the bytes needed.
+fn judge_space(disk: Capacity, db_bytes: u64) -> (Status, &'static str, u64) {
     let needed = (2 * db_bytes).max(FREE_BYTES_MIN);
-    match disk.free_bytes {
+    match disk.writable_bytes() {
         ..FREE_BYTES_MIN => (Status::Fail, "no room for the log to grow", needed),
-        _ if is_automatic && disk.is_low() => {
-            (Status::Fail, "Kelson would refuse new keys for lack of room", needed.max(disk.free_bytes_min()))
-        }
         free if free < needed => (Status::Warn, "no room for the database twice", needed),
         _ => (Status::Ok, "room for the database twice", needed),
     }
@@ -104,9 +102,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_low_disk_fails_only_with_automatic_maintenance() {
-        let disk = Capacity { total_bytes: 100 << 30, free_bytes: 900 << 20 };
-        let verdicts = [true, false].map(|is_automatic| judge_space(disk, 1 << 20, is_automatic).0);
-        assert_eq!(verdicts, [Status::Fail, Status::Ok]);
+    fn only_a_disk_without_room_for_the_log_fails() {
+        let verdict = |free_bytes| judge_space(Capacity::new(100 << 30, free_bytes), 500 << 20).0;
+        assert_eq!([1 << 20, 900 << 20, 1000 << 20].map(verdict), [Status::Fail, Status::Warn, Status::Ok]);
     }
 }
