@@ -9,6 +9,7 @@ use crate::{Scenario, Site, http};
 
 pub const SCENARIOS: &[Scenario] = &[
     ("defrag-of-full-pages", |site| compare(site, Service::Right, full_pages)),
+    ("defrag-beside-writes", |site| compare(site, Service::Right, beside_writes)),
     ("defrag-in-turns", |site| compare(site, Service::Right, in_turns)),
 ];
 
@@ -25,6 +26,22 @@ fn full_pages(site: &Site) -> Outcome<Service> {
     let before = used()?;
     a.run("etcdctl defrag")?;
     Ok(Service::right_if(used()? <= before))
+}
+
+/// The benchmark's row `maintenance` measures how long this takes.
+fn beside_writes(site: &Site) -> Outcome<Service> {
+    let [a] = cluster(site, &[])?;
+    for n in 0..8 {
+        http::put_all(a.port, [format!("big{n}")], 1_000_000)?;
+    }
+    std::thread::scope(|scope| {
+        let defrag = scope.spawn(|| a.run("etcdctl defrag").is_ok());
+        let mut is_served = true;
+        while !defrag.is_finished() {
+            is_served &= a.run("etcdctl put k v").is_ok();
+        }
+        Ok(Service::right_if(is_served && defrag.join().is_ok_and(|is_done| is_done)))
+    })
 }
 
 /// All members see the same compaction. No two may copy their files at once, and the leader goes last.

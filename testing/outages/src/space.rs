@@ -1,5 +1,8 @@
 //! A lack of space: the reserve above the quota, the NOSPACE alarm, and a nearly full disk.
 
+use std::fs;
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use serde_json::Value;
 use support::failure::{Outcome, fail};
 
@@ -14,6 +17,7 @@ pub const SCENARIOS: &[Scenario] = &[
     ("quota", quota),
     ("quota-as-etcd", quota_as_etcd),
     ("delete-the-flood", |site| compare(site, Service::Right, delete_the_flood)),
+    ("retention", |site| compare(site, Service::Right, retention)),
     ("low-disk", |site| on_volumes(site, low_disk)),
     ("root-reserve", |site| on_volumes(site, root_reserve)),
     ("full-volume", |site| on_volumes(site, full_volume)),
@@ -85,6 +89,24 @@ fn delete_the_flood(site: &Site) -> Outcome<Service> {
     // A snapshot waits until the tombstones are in the database file.
     a.run("etcdctl snapshot save saved.db")?;
     Ok(Service::right_if((0..3).all(|_| http::can_write(a.port))))
+}
+
+/// History fills a store that kube-apiserver has compacted, and the operator has asked for a day of it.
+fn retention(site: &Site) -> Outcome<Service> {
+    let [mut a] = cluster(site, &["--quota-backend-bytes=1000000", "--auto-compaction-retention=24h"])?;
+    a.run("etcdctl put compact_rev_key 1")?;
+    fill(&a, |_| "big".to_owned())?;
+    let revision = status(&a)?["header"]["revision"].take();
+    a.kill();
+    // Kelson learns from this file that all revisions are an hour old.
+    let hour_ago = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() - 3600;
+    fs::write(a.data_dir().join("member/revision-times"), format!("{hour_ago} {revision}\n"))?;
+    a.start()?;
+    if site.is_kelson() {
+        let help = a.suffers(READ_ONLY, &["NOSPACE"])?;
+        expect_parts(&help, &["--auto-compaction-retention"])?;
+    }
+    Ok(if a.run("etcdctl get k --rev=2").is_ok() { Service::Right } else { Service::Wrong })
 }
 
 fn on_volumes(site: &Site, situation: fn(&Site) -> Outcome<Service>) -> Outcome {

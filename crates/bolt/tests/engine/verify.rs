@@ -149,7 +149,7 @@ fn keys_out_of_order_are_not_copied() {
     let [_, _, leaf] = image.path();
     let db = image.with(image.key(leaf, 1), &[0; 4]).open().unwrap();
     let copied = bolt::copy::compact_into(&db.begin_read(), &*file(&MemDisk::new()), &mut |_| {
-        ControlFlow::Continue(bolt::copy::Slice::Long)
+        ControlFlow::Continue(())
     });
     assert!(matches!(copied, Err(Error::Corrupt { page, .. }) if page == leaf as u64), "{copied:?}");
 }

@@ -96,3 +96,21 @@ impl Space {
         if is_urgent { Duration::ZERO } else { space::pause_after(worked) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn maintenance_pauses_unless_it_is_awaited_or_the_store_is_in_the_reserve() {
+        let space = Space::new(&Config { quota_backend_bytes: 1000, ..Config::single("m", "/".into()) });
+        for (live_bytes, is_awaited, worked, pause) in
+            [(999, false, 8, 8), (999, false, 800, 50), (999, true, 8, 0), (1000, false, 8, 0)]
+        {
+            space
+                .update(|counts| (counts.room.file_bytes, counts.room.live_bytes) = (live_bytes, live_bytes));
+            space.is_awaited.store(is_awaited, Ordering::Relaxed);
+            assert_eq!(space.pause_after(Duration::from_millis(worked)), Duration::from_millis(pause));
+        }
+    }
+}

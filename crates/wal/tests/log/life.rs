@@ -4,7 +4,7 @@ use disk::mem::{Fault, FaultPoint, Op};
 use disk::{Disk, MemDisk};
 use proptest::prelude::*;
 use raft::{EntryId, Index, Term};
-use wal::{Error, Options, Presence, SegmentName, Wal};
+use wal::{Error, Options, Presence, Reserving, SegmentName, Wal};
 
 use crate::model::*;
 
@@ -237,6 +237,34 @@ fn after_a_failed_flush_the_log_takes_nothing_more() {
         assert!(matches!(wal.sync(), Err(Error::Failed)));
         assert!(matches!(wal.append(None, &[entry(1, 2, 1)]), Err(Error::Failed)));
         assert!(matches!(wal.save_snapshot(&snapshot(1, 1)), Err(Error::Failed)));
+    }
+}
+
+#[test]
+fn a_log_that_gives_up_its_spare_or_cannot_reserve_a_segment_goes_on() {
+    for gives_up in [true, false] {
+        let disk = new_disk();
+        let mut wal = create(&disk, small());
+        if gives_up {
+            let mut spare = wal.start_preparation().unwrap().unwrap();
+            while !spare.step().unwrap() {}
+            wal.finish_preparation(spare).unwrap();
+            assert_eq!((wal.spare_bytes(), disk.list(dir()).unwrap().len()), (small().segment_bytes, 2));
+            wal.set_reserving(Reserving::Nothing).unwrap();
+            assert_eq!((wal.spare_bytes(), disk.list(dir()).unwrap().len()), (0, 1));
+            assert!(wal.start_preparation().unwrap().is_none());
+        } else {
+            disk.inject(Fault::enospc(FaultPoint::SetLen).on("next-"));
+        }
+        assert!(wal.tail_room_bytes() > 0);
+        let entries = [entry(1, 1, 3000), entry(1, 2, 10)];
+        for entry in &entries {
+            wal.append(Some(&state(1, 0, 0)), std::slice::from_ref(entry)).unwrap();
+            wal.sync().unwrap();
+        }
+        assert_eq!((segment_names(&disk).len(), wal.tail_room_bytes()), (2, 0));
+        drop(wal);
+        assert_eq!(open(&disk, small()).unwrap().1.entries, entries);
     }
 }
 
