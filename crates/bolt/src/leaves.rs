@@ -73,7 +73,6 @@ impl<'tx> Bucket<'tx> {
                 });
                 children.extend((0..page.count).map(|index| page.child(index)));
             }
-            drop(ahead);
             (parents, level) = (branches, children);
         }
         let mut leaves: Vec<_> = level.into_iter().zip(0..).collect();

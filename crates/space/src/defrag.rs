@@ -51,8 +51,8 @@ pub(crate) struct Defrags {
     next_in_reserve: Duration,
     /// Compactions up to this revision have ended the reserve, or were followed by a copy.
     handled_compaction: u64,
-    /// The running automatic copy is cancelled if the disk's room falls below its limit.
-    running: Option<Purpose>,
+    /// Whether the running defragmentation is an automatic one.
+    is_running: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -74,17 +74,16 @@ impl Defrags {
         }
         // The quarter is for the writes during the copy.
         let copy_bytes = seen.room.live_bytes + seen.room.live_bytes / 4;
-        let purpose = self
-            .purpose(seen)
-            .filter(|purpose| !seen.is_defragmenting && fits(&seen.room, copy_bytes, *purpose));
+        let purpose = self.purpose(seen).filter(|_| !seen.is_defragmenting && fits(&seen.room, copy_bytes));
         let is_settled = self.wanted.lasts(purpose.is_some(), now, SETTLING_TIME);
         self.activity = match purpose {
             _ if seen.is_compacting || now < self.busy_until => Activity::Busy,
             Some(_) => Activity::Waiting,
             None => Activity::Idle,
         };
-        self.running = self.running.filter(|_| seen.is_defragmenting);
-        if self.running.take_if(|purpose| !fits(&seen.room, 0, *purpose)).is_some() {
+        self.is_running &= seen.is_defragmenting;
+        if self.is_running && !fits(&seen.room, 0) {
+            self.is_running = false;
             return Some(Action::CancelDefragmentation);
         }
         if !is_settled || seen.is_compacting || !(has_turn(seen) || self.wanted.lasts(true, now, WAIT_MAX)) {
@@ -95,7 +94,7 @@ impl Defrags {
         } else {
             (self.next_in_reserve, self.handled_compaction) = (now + RESERVE_INTERVAL, seen.compact_revision);
         }
-        (self.running, self.activity, self.busy_until) = (purpose, Activity::Busy, now + COOLING_TIME);
+        (self.is_running, self.activity, self.busy_until) = (true, Activity::Busy, now + COOLING_TIME);
         self.wanted = Streak::default();
         Some(Action::Defragment)
     }
@@ -117,9 +116,9 @@ impl Defrags {
 
 /// Returns whether `bytes` more leave enough of the file's disk free. A store below a thousandth of its disk is too
 /// small to cause an eviction.
-fn fits(room: &Room, bytes: u64, purpose: Purpose) -> bool {
+fn fits(room: &Room, bytes: u64) -> bool {
     room.file_disk.is_none_or(|disk| {
-        if purpose == Purpose::Routine && room.live_bytes > disk.total_bytes / 1000 {
+        if room.live_bytes > disk.total_bytes / 1000 {
             disk.free_bytes >= bytes + disk.total_bytes / 100 * FREE_PERCENT_MIN
         } else {
             disk.writable_bytes() >= bytes + room.low_limit(disk)

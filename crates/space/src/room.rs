@@ -20,7 +20,7 @@ pub enum Admission {
     All,
     /// The next growth would not fit.
     NoNewKeys,
-    /// Half of it would not fit. The rest is kept for the compaction that frees space.
+    /// An eighth of it would not fit. The rest is kept for the compaction that frees space.
     NoPuts,
 }
 
@@ -56,7 +56,7 @@ impl Room {
         (disk.total_bytes / 50).clamp(self.growth_bytes(), 1 << 30)
     }
 
-    /// Returns the store whose disk is low, if there is one.
+    /// Returns the store with a low disk, if there is one.
     pub fn low(&self) -> Option<Store> {
         let is_low = |store: &Store| self.of(*store).is_some_and(|(disk, room)| room < self.low_limit(disk));
         [Store::File, Store::Log].into_iter().find(is_low)
@@ -64,7 +64,7 @@ impl Room {
 
     pub fn admission(&self) -> Admission {
         match self.bytes(Store::File).min(self.bytes(Store::Log)) {
-            room if room < self.growth_bytes() / 2 => Admission::NoPuts,
+            room if room < self.growth_bytes() / 8 => Admission::NoPuts,
             room if room < self.growth_bytes() => Admission::NoNewKeys,
             _ => Admission::All,
         }

@@ -133,7 +133,7 @@ const CASES: &[Case] = &[
         expected: "610 alarm, 3000 compact 2700, 3030 all",
     },
     Case {
-        situation: "Half of the file is free pages, or it exceeds 90 % of the quota. At least 256 MiB are free in it, or 5 % of the quota.",
+        situation: "The file's free pages reach 256 MiB or 5 % of the quota, and the file is half empty or above 90 % of the quota.",
         outcome: "After 10 s the member defragments, at most once an hour.",
         script: |t, w| match t {
             0..100 => w.file(98, 49),
@@ -144,7 +144,7 @@ const CASES: &[Case] = &[
         expected: "210 defragment, 3820 defragment",
     },
     Case {
-        situation: "That copy would leave less than 15 % of the disk free, and takes over a thousandth of it.",
+        situation: "An automatic copy would leave less than 15 % of the disk free.",
         outcome: "It does not begin, or it is cancelled.",
         script: |t, w| {
             w.file(if t < 200 { 900 } else { 400 }, 400);
@@ -157,11 +157,12 @@ const CASES: &[Case] = &[
     },
     Case {
         situation: "A compaction leaves the store full, perhaps with gaps inside its pages.",
-        outcome: "The member defragments, at most every 10 minutes, if the copy does not make the disk low.",
+        outcome: "The member defragments, at most every 10 minutes.",
         script: |t, w| {
             w.used(1010);
             w.seen.compact_revision = [0, 50, 90][[100, 200].partition_point(|from| *from <= t)];
-            w.seen.room.file_disk = Some(Capacity::new(20 * GIB, if t < 150 { 1600 } else { 1700 } * MIB));
+            w.seen.room.file_disk =
+                Some(Capacity::new(10_000 * MIB, if t < 150 { 2762 } else { 2763 } * MIB));
             w.reserve_copies_are_listed = true;
         },
         expected: "0 no new keys, 160 defragment, 770 defragment",
@@ -191,7 +192,7 @@ const CASES: &[Case] = &[
         expected: "1800 defragment",
     },
     Case {
-        situation: "A disk is low: its room is below 2 % of it and below 1 GiB.",
+        situation: "A disk is low: its room is below 2 % of it (at most 1 GiB), or below the next growth.",
         outcome: "The condition `LowDisk`, and one attempt to hand leadership to a member with room. No alarm, and no refusal.",
         script: |t, w| {
             w.seen.room.log_disk = Some(Capacity::new(100 * GIB, if t < 50 { GIB } else { GIB - 1 }))
@@ -221,13 +222,13 @@ const CASES: &[Case] = &[
     },
     Case {
         situation: "On a cluster's sole voter, the next growth of the log or the file (2 to 16 MiB) would not fit.",
-        outcome: "New keys are refused. Below half of that room all puts are, so that a compaction still fits. No alarm.",
+        outcome: "New keys are refused. In the last eighth of that room all puts are, so that a compaction still fits. No alarm.",
         script: |t, w| {
             w.is_sole_voter = true;
-            w.seen.room.tail_bytes = 6 * MIB;
-            w.seen.room.log_disk = Some(Capacity::new(300 * MIB, 10_u64.saturating_sub(t) * MIB));
+            w.seen.room.tail_bytes = MIB;
+            w.seen.room.log_disk = Some(Capacity::new(300 * MIB, 15_u64.saturating_sub(t) * MIB));
         },
-        expected: "1 no new keys, 1 hand over, 9 no puts",
+        expected: "1 no new keys, 1 hand over, 15 no puts",
     },
 ];
 

@@ -123,10 +123,13 @@ impl Recovery {
             // Stale bytes must not end up following a new record.
             file.set_len(self.opened.offset).context("shorten", &path)?;
         }
-        match file.allocate(self.options.segment_bytes) {
-            // The segment can also grow write by write.
-            Err(error) if disk::is_full(&error) => {}
-            allocated => allocated.context("allocate", &path)?,
+        let is_tail_reserved = match file.allocate(self.options.segment_bytes) {
+            Err(error) if disk::is_full(&error) => false,
+            allocated => allocated.map(|()| true).context("allocate", &path)?,
+        };
+        if !is_tail_reserved {
+            // Release a partial reservation. The segment can also grow write by write.
+            file.set_len(self.opened.offset).context("shorten", &path)?;
         }
         file.sync_data().context("sync", &path)?;
 
@@ -135,7 +138,9 @@ impl Recovery {
             (opened.offset, opened.crc) =
                 write_header(&path, &*file, opened.crc, &opened.metadata, &opened.hard_state)?;
         }
-        Ok((Wal::new(self.disk, &self.dir, self.options, opened), copy))
+        let mut wal = Wal::new(self.disk, &self.dir, self.options, opened);
+        wal.is_tail_reserved = is_tail_reserved;
+        Ok((wal, copy))
     }
 
     /// Durably saves the remainder as `<segment>.<offset>.<number>.broken`, a name that etcd ignores. Returns `None`

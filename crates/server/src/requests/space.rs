@@ -8,8 +8,8 @@ use golang::number::human_bytes;
 use lease::Lessor;
 use membership::MemberId;
 use mvcc::{KeyRange, Op, Put, PutLease};
-use proto::etcdserverpb::AlarmRequest;
 use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmRequest, RequestOp, request_op::Request};
 use space::{Activity, Admission, Level};
 use tokio::task::spawn_blocking;
 
@@ -33,11 +33,11 @@ impl Server {
         *self.shared.space.activity.lock()
     }
 
-    /// Returns the puts that this member's disks allow.
-    pub(super) fn admission(&self) -> Admission {
+    /// Returns the puts that this member's disks allow after a write of `cost` bytes.
+    pub(super) fn admission(&self, cost: u64) -> Admission {
         let is_sole_voter =
             || self.cluster().members().all(|it| it.is_learner != (it.id == self.member_id()));
-        Some(self.shared.space.admission())
+        Some(self.shared.space.admission(cost))
             .filter(|it| *it > Admission::All && is_sole_voter())
             .unwrap_or(Admission::All)
     }
@@ -46,14 +46,14 @@ impl Server {
     pub(crate) async fn check_space(&self, command: &Command) -> Result<(), Error> {
         let cost = quota::cost(command);
         let has_room = quota::has_room(&self.shared, cost);
-        let admission = self.admission();
+        let admission = self.admission(cost);
         if cost == 0
             || (has_room && admission == Admission::All && self.shared.space.level() == Level::Normal)
         {
             return Ok(());
         }
         // Under the alarm apply would refuse the command too, but its entry would take room in the log.
-        if admission == Admission::NoPuts
+        if (admission == Admission::NoPuts && !announces_compaction(command))
             || (self.config().maintenance == Maintenance::Auto && self.has_own_alarm())
         {
             return Err(Error::NoSpace);
@@ -121,6 +121,20 @@ impl Server {
             let verb = if action == AlarmAction::Activate { "raise" } else { "disarm" };
             tracing::warn!(%error, "failed to {verb} the NOSPACE alarm");
         }
+    }
+}
+
+/// Returns whether the command puts only the key without which kube-apiserver does not compact.
+fn announces_compaction(command: &Command) -> bool {
+    let is_harmless = |op: &RequestOp| match &op.request {
+        Some(Request::RequestPut(put)) => put.key == COMPACT_REV_KEY,
+        Some(Request::RequestTxn(_)) => false,
+        Some(Request::RequestRange(_) | Request::RequestDeleteRange(_)) | None => true,
+    };
+    match command {
+        Command::Put(put) => put.key == COMPACT_REV_KEY,
+        Command::Txn(txn) => txn.success.iter().chain(&txn.failure).all(is_harmless),
+        _ => false,
     }
 }
 

@@ -32,16 +32,16 @@ impl Server {
         let store = room.low()?;
         let (disk, room_bytes) = room.of(store)?;
         let dir = if store == Store::File { self.config().snap_dir() } else { self.config().wal_dir() };
-        let effect = match self.admission() {
+        let effect = match self.admission(0) {
             Admission::All => "this member stops if the disk fills up",
             Admission::NoNewKeys => "new keys are refused, and soon all puts",
             Admission::NoPuts => "all puts are refused",
         };
         let help = format!(
             "{effect}. Enlarge the disk, or remove other files from it (df -h {}), but none inside the data \
-             directory. If no client needs old values, etcdctl compaction {} frees room inside the database file",
-            dir.display(),
-            self.view().revision().get()
+             directory. To free room inside the database file: delete unneeded keys if there are any, and if no client needs \
+             old values, run etcdctl compaction with the revision that etcdctl endpoint status -w fields shows",
+            dir.display()
         );
         let condition = Condition::new(ConditionKind::LowDisk, "disk is nearly full", help)
             .with("directory", dir.display().to_string())
@@ -67,7 +67,10 @@ impl Server {
                  down, start it or run etcdctl alarm disarm. Only if that member is Go's etcd, which gives no advice: {by_hand}"
             )
         } else if self.shared.space.level() >= Level::UpperReserve {
-            format!("{}. {BY_ITSELF}", self.steps_to_shrink())
+            format!(
+                "{}, which is the first step if the clean-up needs updates, as scaling down and finalizers do. {BY_ITSELF}",
+                self.steps_to_shrink()
+            )
         } else {
             "this member has room again, and disarms its alarm within seconds".to_owned()
         }

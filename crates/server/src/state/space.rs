@@ -85,9 +85,13 @@ impl Space {
         self.quota_bytes.map_or(Level::Normal, |quota| Level::of(self.used_bytes(), quota))
     }
 
-    /// Returns the puts that the disks allow, if this member is the sole voter.
-    pub fn admission(&self) -> Admission {
-        if self.is_short.load(Ordering::Relaxed) { self.room().admission() } else { Admission::All }
+    /// Returns the puts that the disks would still allow after a write of `cost` bytes, if this member is the sole voter.
+    pub fn admission(&self, cost: u64) -> Admission {
+        if !self.is_short.load(Ordering::Relaxed) {
+            return Admission::All;
+        }
+        let room = self.room();
+        Room { unfolded_bytes: room.unfolded_bytes + cost, ..room }.admission()
     }
 
     /// Returns the pause after a step of a compaction or defragmentation.

@@ -284,10 +284,11 @@ async fn a_low_disk_in_a_cluster_costs_only_the_leadership() {
 async fn a_sole_voter_refuses_new_keys_and_then_all_puts_without_an_alarm() {
     let mut script = Script::start(&[Maintenance::Auto]).await;
     script.put("old").await.unwrap();
-    for (free_kib, new, old) in [(1500, REFUSED, Ok(())), (500, REFUSED, REFUSED), (3000, Ok(()), Ok(()))] {
+    for (free_kib, new, old) in [(1500, REFUSED, Ok(())), (100, REFUSED, REFUSED), (3000, Ok(()), Ok(()))] {
         script.0.slots[0].disk.report_capacity(Some(Capacity::new(1 << 30, free_kib << 10)));
         script.wait(20).await;
         assert_eq!((script.put("new").await, script.put("old").await, script.alarms()), (new, old, 0));
+        assert_eq!(script.put("compact_rev_key").await, Ok(()));
     }
 }
 

@@ -118,7 +118,7 @@ impl BackendStage {
         }
     }
 
-    /// Starts one defragmentation for all requests that no longer wait for a compaction.
+    /// Starts one defragmentation for all requests that no longer wait for a compaction, or else an automatic one.
     pub(super) fn start_defrag_when_due(&mut self) {
         if matches!(self.mode, Mode::Serving) {
             let is_due = |request: &&DefragRequest| {
@@ -131,6 +131,13 @@ impl BackendStage {
                 self.start_defrag(replies, None);
             }
         }
+        if let Some(wanted) = self.automatic_request.take()
+            && matches!(self.mode, Mode::Serving)
+            && !self.caller_waits()
+        {
+            tracing::info!("starting an automatic defragmentation");
+            self.start_defrag(Vec::new(), Some(wanted));
+        }
         self.publish_defrag_state();
     }
 
@@ -140,13 +147,6 @@ impl BackendStage {
         let is_in_flight = self.mode.defrag().is_some() || !self.defrag_requests.is_empty();
         self.shared.metrics.disk.defrag_inflight.set(i64::from(is_in_flight));
         self.shared.file.set_defragmenting(is_in_flight);
-    }
-
-    pub(super) fn start_automatic_defrag(&mut self, wanted: oneshot::Receiver<()>) {
-        if matches!(self.mode, Mode::Serving) && !self.caller_waits() {
-            tracing::info!("starting an automatic defragmentation");
-            self.start_defrag(Vec::new(), Some(wanted));
-        }
     }
 
     pub(super) fn cancel_automatic_defrag_when_unwanted(&mut self) {

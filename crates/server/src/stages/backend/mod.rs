@@ -91,6 +91,8 @@ pub struct BackendStage {
     mode: Mode,
     /// Oldest first.
     defrag_requests: Vec<DefragRequest>,
+    /// Starts at the end of this turn, or not at all.
+    automatic_request: Option<oneshot::Receiver<()>>,
     next_measurement: Duration,
 }
 
@@ -160,6 +162,7 @@ impl BackendStage {
             compaction_waiters: Vec::new(),
             mode: Mode::Serving,
             defrag_requests: Vec::new(),
+            automatic_request: None,
             next_measurement: Duration::ZERO,
         };
         stage.note_sizes();
@@ -333,10 +336,7 @@ impl BackendStage {
                 self.fold()?;
                 self.request_defrag(reply);
             }
-            BackendInput::DefragmentAutomatically(wanted) => {
-                self.fold()?;
-                self.start_automatic_defrag(wanted);
-            }
+            BackendInput::DefragmentAutomatically(wanted) => self.automatic_request = Some(wanted),
             BackendInput::Hash(done) => {
                 self.fold()?;
                 let revision = self.shared.views.load().revision();
