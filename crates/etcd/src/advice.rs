@@ -139,7 +139,8 @@ fn known_help(error: &str, machine: Machine, id: Option<MemberId>) -> Option<Str
 
 pub fn replace_or_restore(replace: &Repair) -> String {
     format!(
-        "replace this member: {replace}. Without a healthy majority of other members: {}",
+        "replace this member: {replace}. Without a healthy majority of other members, follow the advice in the log of one \
+         that still runs. If none does: {}",
         Repair::Restore
     )
 }
@@ -164,6 +165,19 @@ pub fn for_boot(error: &BootError, config: &Config) -> Advice {
             wal::Error::Io { .. } | wal::Error::Locked { .. } | wal::Error::ForeignFile { .. },
         ) => ("failed to open WAL", CHECK_DISK.to_owned()),
         BootError::File { .. } => ("failed to open database", damaged()),
+        BootError::Wal(wal::Error::Corrupt { damage: wal::Damage::Hole(evidence), .. })
+            if *evidence != wal::Evidence::LaterSegment =>
+        {
+            (
+                "the write-ahead log is damaged",
+                format!(
+                    "{}. If this is the only member, its own data may be newer than any backup. To keep that and lose the \
+                 writes after the damage, {}",
+                    damaged(),
+                    Repair::ForceNewCluster
+                ),
+            )
+        }
         BootError::Wal(_) => ("the write-ahead log is damaged", damaged()),
         BootError::Data(_) => ("the data directory cannot be used", damaged()),
         BootError::Corrupt(_) => ("the initial corruption check failed", damaged()),

@@ -55,7 +55,8 @@ impl fmt::Display for Repair {
         let (removal, Machine { name, peer_urls, files }) = match self {
             Repair::Restore => {
                 return f.write_str(
-                    "stop all members, and restore a backup on each with etcdutl snapshot restore",
+                    "stop all members, and restore a backup on each with etcdutl snapshot restore, all with the same new \
+                     --initial-cluster-token so that no old member can undo the restore",
                 );
             }
             Repair::ForceNewCluster => {
@@ -74,8 +75,9 @@ impl fmt::Display for Repair {
         };
         write!(
             f,
-            "point etcdctl at a healthy member, {removal}stop {name}, move {files} away, run etcdctl member add {name} \
-             --learner --peer-urls={peer_urls}, start {name} with --initial-cluster-state existing and the \
+            "stop {name} and keep it from restarting with its old flags, point etcdctl at a healthy member, \
+             {removal}move {files} away, run etcdctl member add {name} --learner \
+             --peer-urls={peer_urls}, start {name} with --initial-cluster-state existing and the \
              --initial-cluster that member add prints, then give its new ID a vote with etcdctl member promote ID"
         )
     }

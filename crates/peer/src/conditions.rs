@@ -47,11 +47,13 @@ pub fn report_unreachable(local: &Local, id: MemberId, url: &str, error: &str) {
 /// Reports a peer that has this cluster's id, but does not have this member in its list.
 pub fn report_disowned(local: &Local, id: MemberId, url: &str) {
     let name = local.server().member_name(id);
+    // A member that has never started has no name yet.
+    let machine = Machine::remote(if name == id.to_string() { "NAME" } else { &name }, url);
     let help = format!(
         "compare etcdctl member list here and on {name}. If {name} is catching up, wait. If it lists only itself, it \
          runs a cluster of its own. If it was restored on purpose, stop this member, and let it join {name} as a new \
          one. If it has lost its data: {}",
-        Repair::Replace { id: Some(id), machine: Machine::remote(&name, url) }
+        Repair::Replace { id: Some(id), machine }
     );
     let condition = Condition::new(ConditionKind::PeerUnreachable, "peer does not know this member", help)
         .cutting_off(url)

@@ -6,7 +6,7 @@ use support::failure::{Outcome, fail};
 
 use crate::beside_etcd::{Service, compare};
 use crate::evidence::{Condition, expect_parts, help_of};
-use crate::member::{Member, WAIT, initial_cluster, plan};
+use crate::member::{Member, WAIT, cluster, initial_cluster, plan};
 use crate::peers::UNREACHABLE;
 use crate::{Scenario, Site, http, remedy};
 
@@ -15,6 +15,8 @@ pub const SCENARIOS: &[Scenario] = &[
     ("first-member-lost-without-majority", first_member_lost_without_majority),
     ("restored-beside-old-peer", |site| compare(site, Service::Right, restored_beside_old_peer)),
     ("restored-beside-old-leader", restored_beside_old_leader),
+    ("forgotten-learner", |site| compare(site, Service::Right, forgotten_learner)),
+    ("rebuilt-one-by-one", |site| compare(site, Service::Right, rebuilt_one_by_one)),
     ("removed-directory", |site| compare(site, Service::Refused, removed_directory)),
 ];
 
@@ -165,6 +167,44 @@ fn restored_beside_old_leader(site: &Site) -> Outcome {
     remedy::replace(&help, &mut a, &b)?;
     b.recovers(DISOWNED)?;
     expect_parts(&a.run("etcdctl get key")?.stdout, &["written-after"])
+}
+
+/// A lone member is set up anew on purpose. Later a learner of its earlier cluster starts.
+fn forgotten_learner(site: &Site) -> Outcome<Service> {
+    let [mut a, mut b] = plan(site, "http")?;
+    a.flag(initial_cluster([&a])).serve()?;
+    a.run(&format!("etcdctl member add b --learner --peer-urls={}", b.peer_url))?;
+    b.flag("--initial-cluster-state=existing").start()?;
+    b.wait_for_lines(1, &["published local member"])?;
+    b.kill();
+    a.wipe()?;
+    a.serve()?;
+    a.run(&format!("etcdctl put key {VALUE}"))?;
+    b.start()?;
+    if !keeps_running(&mut a, was_called)? {
+        return Ok(Service::Refused);
+    }
+    if site.is_kelson() {
+        a.shows(EARLIER_PEERS, &[&b.peer_url])?;
+    }
+    Ok(if a.run("etcdctl get key")?.stdout.contains(VALUE) { Service::Right } else { Service::Wrong })
+}
+
+/// All members are emptied on purpose, and two of them restart while the last one still runs.
+fn rebuilt_one_by_one(site: &Site) -> Outcome<Service> {
+    let [mut a, mut b, mut c] = cluster(site, &[])?;
+    for member in [&mut a, &mut b] {
+        member.wipe()?;
+        member.start()?;
+        member.exits(&["has already been bootstrapped"])?;
+    }
+    c.wipe()?;
+    c.start()?;
+    // Both implementations answer their peers once they have begun an election.
+    c.wait_for_lines(1, &["starting a new election"])?;
+    a.start()?;
+    b.start()?;
+    Ok(Service::right_if([a, b].iter_mut().all(|member| member.wait_for_write().is_ok())))
 }
 
 fn removed_directory(site: &Site) -> Outcome<Service> {

@@ -2,16 +2,17 @@
 //!
 //! | start | the mark is obsolete if |
 //! |---|---|
-//! | without a log | the member has another id now |
+//! | without a log | the member has another id now, or all peers that answer have begun anew too |
 //! | with a log | the log was missing when the mark was made, the log comes from a restore, or `--force-new-cluster` is new |
 
 use std::path::{Path, PathBuf};
 
 use disk::OpenMode;
-use membership::MemberId;
+use membership::{Member, MemberId};
 use raft::Index;
 use wal::SnapshotRecord;
 
+use super::new_cluster::ASK_LIMIT;
 use super::restart::RESTORED;
 use super::{BootError, Dir, Result, io};
 use crate::state::lost_data::{Mark, Origin};
@@ -35,6 +36,19 @@ impl Dir<'_> {
     pub(super) fn admit_new_log(&self, me: MemberId) -> Result<()> {
         self.check_mark(|mark| mark.member != me)?;
         self.remove_if_present(&self.reset_path())
+    }
+
+    /// Removes the mark of a member without a log, if its cluster is being founded anew: some of `peer_urls` answer,
+    /// and all of those list `me` as not started.
+    pub(super) fn unmark_if_founded_anew(&self, me: MemberId, peer_urls: &[&String]) -> Result<()> {
+        let mark = Mark::read(self.disk.as_ref(), self.config).ok().flatten();
+        if mark.is_none_or(|mark| mark.had_log) {
+            return Ok(());
+        }
+        let answers = peer_urls.iter().filter_map(|url| self.ask_cluster(&[url], ASK_LIMIT).ok());
+        let is_new = |member: &Member| member.id == me && member.attributes.client_urls.is_empty();
+        let verdicts: Vec<bool> = answers.map(|cluster| cluster.members.iter().any(is_new)).collect();
+        self.check_mark(|mark| mark.member != me || (!verdicts.is_empty() && !verdicts.contains(&false)))
     }
 
     /// Checks that the member may restart from the log that has these `snapshots`, and returns the log's origin.

@@ -13,16 +13,19 @@ use super::{BootError, Booted, Dir, LogState, Result};
 
 /// Timeout for asking another member whether this one has started before.
 /// Source: etcd `server/etcdserver/config.go`, `BootstrapTimeoutEffective`.
-const ASK_LIMIT: Duration = Duration::from_secs(1);
+pub(super) const ASK_LIMIT: Duration = Duration::from_secs(1);
 
 impl Dir<'_> {
     pub(super) fn start_new(&self) -> Result<Booted> {
         let members = self.initial_members()?;
         let cluster_id = ClusterId::of(members.iter().map(|member| member.id));
         let me = self.own_member(&members)?;
-        if self.is_bootstrapped(me, &members) {
+        let others = members.iter().filter(|member| member.id != me);
+        let urls: Vec<&String> = others.flat_map(|member| &member.peer_urls).collect();
+        if self.is_bootstrapped(me, &urls) {
             return Err(self.already_bootstrapped(me));
         }
+        self.unmark_if_founded_anew(me, &urls)?;
         self.refuse_file_without_log()?;
         tracing::info!(local_member_id = %me, cluster_id = %cluster_id, "starting local member");
         let mut wal = self.create_log(me, cluster_id)?;
@@ -37,10 +40,8 @@ impl Dir<'_> {
 
     /// Returns whether the running cluster has seen this member start before. If so, the member has lost its
     /// data, including its votes and acknowledged entries.
-    fn is_bootstrapped(&self, me: MemberId, members: &[Member]) -> bool {
-        let others = members.iter().filter(|member| member.id != me);
-        let urls: Vec<&String> = others.flat_map(|member| &member.peer_urls).collect();
-        let Ok(remote) = self.ask_cluster(&urls, ASK_LIMIT) else { return false };
+    fn is_bootstrapped(&self, me: MemberId, urls: &[&String]) -> bool {
+        let Ok(remote) = self.ask_cluster(urls, ASK_LIMIT) else { return false };
         remote.members.iter().any(|member| member.id == me && !member.attributes.client_urls.is_empty())
     }
 

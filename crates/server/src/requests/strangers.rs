@@ -43,18 +43,22 @@ impl Server {
                 && self.is_stranger(id)
                 && let Some(listed) = remote.members.iter().find(has_own_url)
             {
-                self.note_listed_by(&url.chars().take(URL_CHARS_MAX).collect::<String>(), listed);
+                // A forgotten learner proves nothing: its cluster had no voter but this member.
+                let has_other_voter =
+                    remote.members.iter().any(|other| !other.is_learner && other.id != listed.id);
+                let is_proof = has_other_voter && !listed.attributes.client_urls.is_empty();
+                self.note_listed_by(&url.chars().take(URL_CHARS_MAX).collect::<String>(), listed, is_proof);
             }
             return;
         }
     }
 
-    fn note_listed_by(&self, url: &str, listed: &Member) {
+    /// `is_proof` says whether the stranger lists this member as started, beside another voter.
+    fn note_listed_by(&self, url: &str, listed: &Member, is_proof: bool) {
         let shared = &self.shared;
         let was_founded_alone =
             shared.origin == Origin::EmptyDirectory && shared.cluster_id == ClusterId::of([shared.member_id]);
-        let has_started = !listed.attributes.client_urls.is_empty();
-        if was_founded_alone && shared.may_be_alone_by_mistake() && has_started {
+        if was_founded_alone && shared.may_be_alone_by_mistake() && is_proof {
             let evidence = format!(
                 "this member founded cluster {} alone in an empty directory, but the member at {url} has that cluster \
                  id, and lists this one as started",
@@ -63,9 +67,9 @@ impl Server {
             return shared.stop_for_lost_data(listed.id, evidence);
         }
         let help = format!(
-            "members of another cluster with this id still run, and list this member's URL. If this member holds the \
-             right data, as after a restore: stop them, and let each join this cluster as a new member. If they hold \
-             it, save a snapshot of this member, then {}",
+            "members of another cluster with this id still run, and list this member's URL. Compare the keys on both \
+             sides first. If this member holds the right data, as after a restore: stop them, and let each join this cluster as a new member. If they hold \
+             it, as after a start with an empty directory and old flags, save a snapshot of this member, then {}",
             Repair::Replace { id: Some(listed.id), machine: self.config().machine() }
         );
         let condition =
