@@ -1,6 +1,6 @@
 //! Causes outages on real clusters, reads the logs as an operator would, and follows their advice.
 //!
-//! Usage: `outages --ours DIR --etcd DIR [--out DIR] [scenario…]`. All scenarios run concurrently, at default
+//! Usage: `outages --ours DIR --etcd DIR [--out DIR] [scenario…]`. The scenarios run concurrently, at default
 //! timeouts. `--etcd` holds Go's programs, on which the scenarios that use `beside_etcd` run too.
 //! `--out` receives the last lines of the log of each outage.
 
@@ -23,12 +23,16 @@ mod volume;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 use std::time::Instant;
 use std::{fs, thread};
 
 use support::failure::{During, Outcome, fail};
 
 type Scenario = (&'static str, fn(&Site) -> Outcome);
+
+/// More scenarios at once would starve each other's members on two cores.
+const RUNNING_MAX: usize = 24;
 
 const SCENARIOS: &[&[Scenario]] = &[
     callers::SCENARIOS,
@@ -75,16 +79,28 @@ fn main() -> Outcome {
     let Some(etcd_programs) = etcd_programs else { return fail("--etcd is missing") };
     let scratch = tempfile::tempdir()?;
     let fault_library = build_fault_library(scratch.path())?;
-    let mut running = Vec::new();
-    for (name, scenario) in if chosen.is_empty() { all } else { chosen } {
-        let (programs, fault_library) = (programs.clone(), fault_library.clone());
+    let queue = Mutex::new(if chosen.is_empty() { all } else { chosen }.into_iter().enumerate());
+    let next = || queue.lock().expect("no thread panics with the lock").next();
+    let fails = |(number, (name, scenario)): &(usize, Scenario)| {
+        let (programs, etcd_programs) = (programs.clone(), etcd_programs.clone());
         // The path appears in the logs, so it must not name the cause.
-        let dir = scratch.path().join(running.len().to_string());
-        let etcd_programs = etcd_programs.clone();
-        let site = Site { name, programs, etcd_programs, fault_library, dir, out: out.clone() };
-        running.push(thread::spawn(move || passes(scenario, &site)));
-    }
-    match running.into_iter().map(|thread| thread.join()).filter(|end| !matches!(end, Ok(true))).count() {
+        let dir = scratch.path().join(number.to_string());
+        let site = Site {
+            name,
+            programs,
+            etcd_programs,
+            fault_library: fault_library.clone(),
+            dir,
+            out: out.clone(),
+        };
+        !passes(*scenario, &site)
+    };
+    let failed: usize = thread::scope(|scope| {
+        let work = || std::iter::from_fn(next).filter(fails).count();
+        let workers: Vec<_> = (0..RUNNING_MAX).map(|_| scope.spawn(work)).collect();
+        workers.into_iter().map(|worker| worker.join().unwrap_or(1)).sum()
+    });
+    match failed {
         0 => Ok(()),
         failed => fail(format!("{failed} scenarios failed")),
     }

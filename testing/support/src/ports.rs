@@ -12,11 +12,11 @@ use std::sync::{Mutex, PoisonError};
 /// Below the ephemeral range and above the usual ports of etcd and Kubernetes. Every port has five digits, so
 /// tool output has a fixed width.
 const FIRST: u16 = 20_000;
-const BLOCKS: u16 = 50;
+const BLOCKS: u16 = 25;
 /// A process reserves a block by listening on its first port, so that port is never returned.
-const BLOCK_LEN: u16 = 200;
+const BLOCK_LEN: u16 = 500;
 
-/// Returns `count` unused ports. Successive calls cycle through the 199 ports of this process's block.
+/// Returns `count` unused ports. Successive calls cycle through the 499 ports of this process's block.
 pub fn free(count: usize) -> io::Result<Vec<u16>> {
     static BLOCK: Mutex<Option<Block>> = Mutex::new(None);
     let mut block = BLOCK.lock().unwrap_or_else(PoisonError::into_inner);
@@ -86,7 +86,9 @@ mod tests {
     #[test]
     fn two_holders_have_two_blocks() {
         let (mut one, mut other) = (Block::reserve().unwrap(), Block::reserve().unwrap());
-        let all = |block: &mut Block| -> HashSet<u16> { (0..500).map(|_| block.next().unwrap()).collect() };
+        let all = |block: &mut Block| -> HashSet<u16> {
+            (0..2 * BLOCK_LEN).map(|_| block.next().unwrap()).collect()
+        };
         assert!(all(&mut one).is_disjoint(&all(&mut other)));
     }
 
@@ -95,6 +97,6 @@ mod tests {
         let mut block = Block::reserve().unwrap();
         let port = block.next().unwrap();
         let _used = listen(port).unwrap();
-        assert!((0..500).all(|_| block.next().unwrap() != port));
+        assert!((0..2 * BLOCK_LEN).all(|_| block.next().unwrap() != port));
     }
 }
