@@ -103,10 +103,12 @@ impl Server {
                  etcdctl compaction with the new revision"
             }
             (false, AutoCompaction::Off) => {
-                ", and compact at the new revision. To discard history regularly, set --auto-compaction-retention"
+                ", and run etcdctl compaction with the new revision. To discard history regularly, set \
+                 --auto-compaction-retention"
             }
             _ => {
-                ", and compact at the new revision. A shorter --auto-compaction-retention keeps less history"
+                ", and run etcdctl compaction with the new revision. A shorter --auto-compaction-retention \
+                 keeps less history"
             }
         };
         steps
