@@ -1,8 +1,9 @@
 //! `cargo xtask bench`: measures Go's etcd and ours under the same load, using `testing/bench`.
 //!
-//! Needs `cargo xtask peers etcd-3.7`. Passes on all arguments except `--peers`. Builds our server unless
-//! `--ours` is given. `--smoke` and `--check` time nothing, so they use the debug build of `bench`.
+//! Needs `cargo xtask peers etcd-3.7`. Passes on all arguments except `--peers`. Measures the programs of a release,
+//! unless `--ours` is given. `--smoke` and `--check` time nothing, so they use the debug build of `bench` and no profile.
 
+use crate::programs::Source;
 use crate::shell::{self, root};
 use crate::{Command, Failure, programs};
 
@@ -33,20 +34,22 @@ fn bench(arguments: &[String]) -> Result<(), Failure> {
         paths.extend(["--go".to_owned(), peers.join("etcd-3.7").join("etcd").display().to_string()]);
     }
     if !given("--ours") && !given("--help") {
-        let etcd = shell::ours()?.join("etcd");
+        let source = if given("--smoke") { Source::NoProfile } else { Source::NewProfile };
+        let etcd = source.programs()?.join("etcd");
         paths.extend(["--ours".to_owned(), etcd.display().to_string()]);
     }
     if !given("--dir") {
         // The temporary directory may be in memory, where no start is cold.
         paths.extend(["--dir".to_owned(), shell::target().display().to_string()]);
     }
-    let mut run = if given("--smoke") {
-        shell::harness("bench")?
-    } else {
-        programs::cargo(&["run", "--quiet", "--release", "--locked", "--package", "bench", "--"])?
-    };
+    let mut run = if given("--smoke") { shell::harness("bench")? } else { optimised()? };
     run.args(&paths).args(&rest);
     // Relative paths in the arguments refer to the user's working directory.
     run.current_dir(std::env::current_dir()?);
     shell::run("bench", &mut run)
+}
+
+/// Returns a command that builds and runs the release build of `testing/bench`.
+pub fn optimised() -> Result<std::process::Command, Failure> {
+    programs::cargo(&["run", "--quiet", "--release", "--locked", "--package", "bench", "--"])
 }

@@ -26,10 +26,8 @@ fn check(options: &[String]) -> Result<(), Failure> {
     let install = |destination: &Path| {
         let mut cargo = shell::cargo(&["install", "--target-dir", "target", "--root"]);
         cargo.arg(destination).args(options).current_dir(&folder);
-        // xtask has inherited these from `.cargo/config.toml`.
-        for name in ["AWS_LC_SYS_NO_JITTER_ENTROPY", "AWS_LC_SYS_HOST_CC", "MAKEFILES"] {
-            cargo.env_remove(name);
-        }
+        // xtask has inherited this from `.cargo/config.toml`.
+        cargo.env_remove("AWS_LC_SYS_NO_JITTER_ENTROPY");
         cargo
     };
     let (from_git, from_path) = (folder.join("git"), folder.join("path"));

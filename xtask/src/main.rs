@@ -14,12 +14,11 @@ mod lockstep;
 mod mutants;
 mod outages;
 mod peers;
+mod pgo;
 mod power;
-mod profile;
 mod programs;
 mod release;
 mod shell;
-mod shipped;
 mod tidy;
 
 use std::process::ExitCode;
@@ -45,7 +44,6 @@ const COMMANDS: &[Command] = &[
     ci::COMMAND,
     tidy::COMMAND,
     dependencies::COMMAND,
-    shipped::COMMAND,
     release::COMMAND,
     peers::COMMAND,
     fuzz::COMMAND,
@@ -58,7 +56,6 @@ const COMMANDS: &[Command] = &[
     power::COMMAND,
     mutants::COMMAND,
     bench::COMMAND,
-    profile::COMMAND,
     image::COMMAND,
     install::COMMAND,
 ];

@@ -238,8 +238,6 @@ fn simulate(copy: &Path, mutant: &Mutant) -> Result<Option<String>, Failure> {
     let target = root().join("target").join("mutants").join("target");
     let mut build = cargo(&["build", "--quiet", "--profile", "sim", "--locked", "--package", "sim"]);
     build.current_dir(copy).env("CARGO_TARGET_DIR", &target).env("RUSTFLAGS", "-A unused");
-    // The wrapper in `pgo` is only of use for the shipped programs.
-    build.env("RUSTC_WRAPPER", "");
     if !build.status()?.success() {
         return Err(Failure(format!("{} does not build", mutant.name)));
     }

@@ -1,11 +1,12 @@
 //! Runs other programs, and prints each step with its duration.
 
 use std::io::{BufRead, BufReader};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use crate::Failure;
+use crate::programs::Source;
 
 /// Returns the root of the source tree.
 pub fn root() -> PathBuf {
@@ -15,12 +16,18 @@ pub fn root() -> PathBuf {
 
 /// Returns cargo's target directory.
 pub fn target() -> PathBuf {
-    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
+    root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
-/// Builds our programs as they are distributed, and returns their folder.
+/// Returns whether `made` exists and was modified after `source`.
+pub fn is_newer(made: &Path, source: &Path) -> bool {
+    let modified = |path: &Path| path.metadata().and_then(|file| file.modified()).ok();
+    modified(made) > modified(source)
+}
+
+/// Builds our programs for a suite, and returns their folder.
 pub fn ours() -> Result<PathBuf, Failure> {
-    crate::programs::stripped()
+    Source::NoProfile.programs()
 }
 
 /// Builds a program of `testing`. With `--workspace` it shares the libraries that were built for the tests.

@@ -1,6 +1,6 @@
 //! Updates, reads and lists of objects with the sizes of a Kubernetes cluster.
 //!
-//! `cargo xtask profile` must not train on these loads: they show the speed on traffic that the profile lacks.
+//! The optimisation profile must not be recorded on these loads: they show the speed on traffic that the profile lacks.
 
 use proto::etcdserverpb as pb;
 use support::failure::Failure;

@@ -6,11 +6,12 @@ mod rootfs;
 
 use std::fs;
 
-use crate::{Command, Failure, programs, shell};
+use crate::programs::{PROFILE, Source};
+use crate::{Command, Failure, shell};
 
 pub const COMMAND: Command = Command {
     name: "image",
-    about: "build the container image as an OCI archive [--programs DIR] [--out DIR]",
+    about: "build the container image as an OCI archive [--profile FILE | --no-profile | --programs DIR] [--out DIR]",
     run: image,
 };
 
@@ -20,15 +21,8 @@ const REPOSITORY: &str = "localhost/kelson/etcd";
 const TAG: &str = "3.7.5-0";
 
 fn image(arguments: &[String]) -> Result<(), Failure> {
-    let (mut ready, mut out) = (None, std::path::absolute(shell::target().join("image"))?);
-    for option in arguments.chunks(2) {
-        match option {
-            [name, folder] if name == "--programs" => ready = Some(std::path::absolute(folder)?),
-            [name, folder] if name == "--out" => out = std::path::absolute(folder)?,
-            _ => return Err(Failure(format!("{}: expected --programs DIR or --out DIR", option[0]))),
-        }
-    }
-    let programs = ready.map_or_else(programs::stripped, |folder| programs::strip(&folder))?;
+    let (source, out) = Source::parse(arguments)?;
+    let (programs, out) = (source.programs()?, out.unwrap_or_else(|| shell::target().join("image")));
     // `deploy/Containerfile` copies `rootfs` from this folder.
     let parts = out.join("kelson-image.parts");
     if parts.exists() {
@@ -37,6 +31,12 @@ fn image(arguments: &[String]) -> Result<(), Failure> {
     let (rootfs, archive) = (parts.join("rootfs"), out.join("kelson-image.tar"));
     rootfs::fill(&rootfs, &programs)?;
     let digest = archive::write(&rootfs, &parts.join("layout"), &archive)?;
+    let profile = archive.with_extension("profdata");
+    if programs.join(PROFILE).exists() {
+        fs::copy(programs.join(PROFILE), profile)?;
+    } else if profile.exists() {
+        fs::remove_file(profile)?;
+    }
     println!("{}\n{REPOSITORY}:{TAG}@{digest}", archive.display());
     Ok(())
 }

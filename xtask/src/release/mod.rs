@@ -1,6 +1,6 @@
 //! `cargo xtask release`: builds the files of a release. `docs/install.md` lists them.
 //!
-//! Needs Debian's `dpkg-dev`. The same programs and the same commit give the same bytes.
+//! Needs Debian's `dpkg-dev`. The same commit, compilers and optimisation profile give the same bytes.
 
 mod completions;
 mod debian;
@@ -14,14 +14,14 @@ mod tree;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::programs::{self, NAMES as PROGRAMS};
+use crate::programs::{NAMES as PROGRAMS, PROFILE, Source};
 use crate::shell::{self, command, output, root};
 use crate::{Command, Failure};
 use tree::Tree;
 
 pub const COMMAND: Command = Command {
     name: "release",
-    about: "build tarballs, Debian packages, an SBOM and checksums in target/dist [--programs DIR] [--out NEW-DIR]",
+    about: "build tarballs, Debian packages, an SBOM and checksums in target/dist [--profile FILE | --no-profile | --programs DIR] [--out NEW-DIR]",
     run: release,
 };
 
@@ -44,16 +44,9 @@ struct Release {
 }
 
 fn release(arguments: &[String]) -> Result<(), Failure> {
-    let (mut built, mut out) = (None, None);
-    for pair in arguments.chunks(2) {
-        match pair {
-            [option, folder] if option == "--programs" => built = Some(Path::new(folder)),
-            [option, folder] if option == "--out" => out = Some(Path::new(folder)),
-            _ => return Err(Failure("the options are --programs DIR and --out NEW-DIR".to_owned())),
-        }
-    }
-    let programs = built.map_or_else(programs::stripped, programs::strip)?;
-    let release = Release::new(programs, create_dist(out)?)?;
+    let (source, out) = Source::parse(arguments)?;
+    // The programs come first: a profile that is given may lie in the output directory, which is replaced.
+    let release = Release::new(source.programs()?, create_dist(out.as_deref())?)?;
     let libraries = libraries::linked()?;
     let notices = notices::text(&libraries)?;
     release.write_tarball(&notices)?;
@@ -61,6 +54,9 @@ fn release(arguments: &[String]) -> Result<(), Failure> {
     debian::write_packages(&release, &notices)?;
     let sbom = format!("{:#}\n", sbom::document(&libraries));
     fs::write(release.dist.join(format!("{}.cdx.json", release.name())), sbom)?;
+    if release.programs.join(PROFILE).exists() {
+        fs::copy(release.programs.join(PROFILE), release.dist.join(format!("{}.profdata", release.name())))?;
+    }
     fs::remove_dir_all(&release.staging)?;
     release.write_checksums()?;
     println!("the release is in {}", release.dist.display());

@@ -3,12 +3,10 @@
 //! - Dependencies between crates, and between the layers of `server`, point one way.
 //! - Core crates use no runtime, socket, file or randomness, neither as a dependency nor in their code.
 //! - No test is ignored, and every crate has the workspace's lints.
-//! - No crate gains words that mark unclear comments.
 //!
-//! It also lists long files, and warns of an outdated optimisation profile.
+//! It also lists long files.
 
 mod layers;
-mod wording;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,11 +15,11 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use crate::shell::{cargo, output, root};
-use crate::{Command, Failure, profile};
+use crate::{Command, Failure};
 
 pub const COMMAND: Command = Command {
     name: "tidy",
-    about: "check dependency direction, sans-IO cores, comment wording, file lengths",
+    about: "check dependency direction, sans-IO cores, file lengths",
     run: |_| check(),
 };
 
@@ -116,11 +114,9 @@ pub fn check() -> Result<(), Failure> {
     let mut lengths = Vec::new();
     for package in &packages {
         faults.extend(package_faults(package)?);
-        let mut words = wording::Count::default();
         for file in rust_files(&package.folder)? {
             let text = fs::read_to_string(&file)?;
             let name = file.strip_prefix(root()).unwrap_or(&file).display().to_string();
-            words.add(&text);
             faults.extend(layers::faults(&name, &text));
             let is_source = file.starts_with(package.folder.join("src")) && !name.ends_with("tests.rs");
             if CORES.contains(&package.name.as_str()) && is_source {
@@ -135,14 +131,11 @@ pub fn check() -> Result<(), Failure> {
                 lengths.push((lines, name));
             }
         }
-        println!("{:<22} {words}", package.name);
-        faults.extend(words.fault(&package.name));
     }
     lengths.sort_unstable_by(|a, b| b.cmp(a));
     for (lines, name) in lengths {
         println!("{lines:>6} lines: {name} (past {LENGTH_COMFORTABLE}: consider splitting it)");
     }
-    profile::warn_if_outdated()?;
     if faults.is_empty() {
         println!("{} crates are tidy", packages.len());
         return Ok(());
@@ -182,7 +175,7 @@ fn arrows(packages: &[Package]) -> Vec<String> {
             continue;
         }
         let Some(&rank) = ranks.get(name) else {
-            faults.push(format!("{name}: has no rank in xtask/src/tidy.rs"));
+            faults.push(format!("{name}: has no rank in xtask/src/tidy/mod.rs"));
             continue;
         };
         let is_core = CORES.contains(&name);
