@@ -40,3 +40,14 @@ impl<T, E: fmt::Display> During<T> for Result<T, E> {
         self.map_err(|error| Failure(format!("{action}: {error}")))
     }
 }
+
+/// Turns a missing value into an error.
+pub trait OrFail<T> {
+    fn or_fail(self, text: impl fmt::Display) -> Outcome<T>;
+}
+
+impl<T> OrFail<T> for Option<T> {
+    fn or_fail(self, text: impl fmt::Display) -> Outcome<T> {
+        self.ok_or_else(|| Failure(text.to_string()))
+    }
+}

@@ -12,6 +12,8 @@ pub enum Capture {
     Stderr,
     /// Appends stderr.
     AppendStderr,
+    /// Appends stdout and stderr.
+    Append,
     /// Appends the command line, then stdout and stderr.
     AppendAll,
 }
@@ -29,6 +31,7 @@ impl Log {
         let (stdout, file) = match capture {
             Capture::Stderr => (Stdio::null(), File::create(path)?),
             Capture::AppendStderr => (Stdio::null(), append()?),
+            Capture::Append => (append()?.into(), append()?),
             Capture::AppendAll => {
                 let mut file = append()?;
                 file.write_all(format!("---- {command:?}\n").as_bytes())?;

@@ -1,4 +1,4 @@
-//! Starts a long-running program such as `etcd`, waits until it is ready, and stops it.
+//! Starts a long-running program such as `etcd`, waits until it is ready, and stops it. Also runs short commands.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -94,6 +94,15 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         let _ = self.kill();
+    }
+}
+
+/// Runs a command to its end. Returns its stdout, or fails with its stderr.
+pub fn output(command: &mut Command) -> Outcome<String> {
+    let output = command.output().during(format!("start {}", command.get_program().display()))?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        false => fail(String::from_utf8_lossy(&output.stderr)),
     }
 }
 
