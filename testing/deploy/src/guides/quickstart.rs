@@ -25,5 +25,11 @@ pub fn run(host: &Host) -> Result<(), String> {
     host.run(&start)?;
     host.prints("etcdctl get /app/colour", "blue")?;
     host.run(&stop)?;
+
+    let [start_three, stop_three] = guide.steps("Three members on one machine")?;
+    host.prints(&start_three, "127.0.0.1:32379 is healthy")?;
+    host.prints("etcdctl --endpoints 127.0.0.1:12379 member list", "m3, http://127.0.0.1:32380")?;
+    host.run(&stop_three)?;
+    host.wait_for("for pid in $(cat m?.pid); do test ! -e /proc/$pid; done")?;
     guide.finish()
 }
