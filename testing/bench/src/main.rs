@@ -4,14 +4,14 @@
 //! background noise affects both equally. A slice has a fixed number of operations, so both servers hold the
 //! same data when their memory is compared.
 //!
-//! `--save` keeps a row's figures in [`results`]. `--check` compares them with the [`targets`] and writes the
-//! [`page`].
+//! `--save` keeps a row's figures in [`results`]. `--check` compares them with the [`targets`] and updates the
+//! [`pages`] that quote them.
 
 mod catch_up;
 mod cluster;
 mod etcdctl;
 mod fan_out;
-mod first_build;
+mod headlines;
 mod histogram;
 mod http2;
 mod large_store;
@@ -22,8 +22,8 @@ mod mixture;
 mod objects;
 mod overload;
 mod paced;
-mod page;
 mod page_cache;
+mod pages;
 mod pki;
 mod plan;
 mod regression;
@@ -72,12 +72,8 @@ fn results_file() -> PathBuf {
 
 fn check() -> Result<(), Failure> {
     let results = Results::read(&results_file())?;
-    std::fs::write(source_root().join("docs/performance.md"), page::render(&results)?)?;
-    if let Some(record) = results.row(overload::PICTURED_ROW) {
-        std::fs::write(
-            source_root().join("docs").join(overload::picture::FILE),
-            overload::picture::draw(record),
-        )?;
+    for (path, text) in pages::render(&results)? {
+        std::fs::write(&path, text).during(path.display())?;
     }
     println!("{}", targets::table(&results));
     match targets::unmet(&results) {
@@ -95,7 +91,7 @@ fn measure(plan: &Plan) -> Result<(), Failure> {
     let mut losses = Vec::new();
     let mut finish = |row: &str, runs| {
         let record = Record::new(row, plan, &machine, runs);
-        println!("\n{}", report::figures(&record, if plan.against_old { "old" } else { "Go" }));
+        println!("\n{}", report::figures(&record, if plan.against_old { "old" } else { "etcd" }));
         if plan.against_old {
             losses.extend(regression::losses(&record));
         }
@@ -129,7 +125,6 @@ fn run_row(name: &str, plan: &Plan) -> Result<Run, Failure> {
         "maintenance" => maintenance::run(plan, homes[0]),
         "million" => million::run(plan, homes[0]),
         overload::ROW => overload::run(plan, homes[0]),
-        "build" => first_build::run(plan, homes[0]),
         "catch-up" => catch_up::run(plan, &homes),
         _ => fail("no such row"),
     }

@@ -10,11 +10,11 @@ use crate::pki::Pki;
 use crate::{cluster, large_store, overload, rows};
 
 const USAGE: &str = "bench --go ETCD --ours ETCD [OPTIONS]
-bench --check    compare the saved results with the targets, and write docs/performance.md
+bench --check    compare the saved results with the targets, and update the figures in the docs
   --rows     NAME,NAME…: put1 put100 put1000 get sget list1 list4 stream1 stream4 list100k txn
              sizes read-mostly conns1000 watch etcdctl maintenance million (default: all of these);
              long rows: start3m load10m start10m defrag10m compact10m (they share one store)
-             overload (needs root) build;
+             overload (needs root);
              of clusters: put1-leader put1-all put100-leader put100-all put1000-leader put1000-all
              get-followers txn-all mixture catch-up; `all` includes the long rows
   --members  cluster size, 1 or 3 (default: 1)
@@ -135,7 +135,7 @@ pub fn select_rows(list: Option<&str>, members: usize) -> Result<Vec<&'static st
     };
     let Some(list) = list else { return Ok(known) };
     if members <= 1 {
-        known.extend(large_store::ROWS.into_iter().chain([overload::ROW, "build"]));
+        known.extend(large_store::ROWS.into_iter().chain([overload::ROW]));
     }
     if list == "all" {
         return Ok(known);

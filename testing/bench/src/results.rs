@@ -8,7 +8,7 @@ use support::failure::{During, Failure};
 
 use crate::Plan;
 
-// The names of the figures that checks refer to.
+// The names of the figures that targets and headlines refer to.
 pub const RATE: &str = "per s";
 pub const CPU: &str = "CPU µs/op";
 pub const CALL_CPU: &str = "CPU ms/call";
@@ -17,6 +17,9 @@ pub const COLD_START: &str = "cold start, s";
 pub const WARM_START: &str = "warm start, s";
 pub const LONGEST_PUT: &str = "longest put, ms";
 pub const REFUSED_PUTS: &str = "refused puts";
+pub const PEAK_MEMORY: &str = "peak MiB";
+pub const COMPLETE_LISTS: &str = "complete lists";
+pub const SMALL_CALLS_P99: &str = "p99 of small calls beside the lists, ms";
 
 /// The named values of one server in one run.
 pub type Figures = Vec<(String, f64)>;
@@ -72,11 +75,16 @@ impl Record {
         if plan.members > 1 {
             options += &format!(" --members {}", plan.members);
         }
-        if plan.tls.is_some() && name != "build" {
+        if plan.tls.is_some() {
             row += "/tls";
             options += " --tls";
         }
         Record { row, options, machine: machine.to_owned(), runs }
+    }
+
+    /// Returns the value of `--seconds` with which the row was measured.
+    pub fn seconds(&self) -> Option<&str> {
+        self.options.strip_prefix("--seconds ")?.split(' ').next()
     }
 
     pub fn figure_names(&self) -> impl Iterator<Item = &str> {

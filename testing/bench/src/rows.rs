@@ -8,7 +8,7 @@ use support::failure::Failure;
 use crate::Plan;
 use crate::load::{Pool, Slice};
 use crate::objects::{Objects, Shares};
-use crate::results::{CPU, Figures, RATE, figures};
+use crate::results::{CPU, Figures, PEAK_MEMORY, RATE, figures};
 use crate::server::{Memory, Server};
 use crate::work::{Get, List, Put, RANGE, RANGE_STREAM, Update};
 
@@ -53,7 +53,7 @@ pub const ROWS: &[Row] = &[
 ];
 
 /// The names of the figures of a [`Side`].
-pub const COLUMNS: [&str; 7] = [RATE, "p50 ms", "p99 ms", "p99.9 ms", CPU, "peak MiB", "anonymous MiB"];
+pub const COLUMNS: [&str; 7] = [RATE, "p50 ms", "p99 ms", "p99.9 ms", CPU, PEAK_MEMORY, "anonymous MiB"];
 
 /// One server's measurements over all slices of a row.
 #[derive(Clone, Default)]

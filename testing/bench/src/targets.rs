@@ -1,6 +1,6 @@
 //! The performance targets, and their comparison with the saved results.
 
-use crate::report::{cells, short};
+use crate::report::short;
 use crate::results::{
     CALL_CPU, COLD_START, CPU, DURATION, LONGEST_PUT, RATE, REFUSED_PUTS, Results, Sample, WARM_START,
 };
@@ -17,7 +17,7 @@ enum Bound {
 }
 
 /// Row, figure and bound. A quotient is the goal over etcd 3.7.3's figure on two cores, in ms or s.
-const TARGETS: [(&str, &str, Bound); 12] = [
+const TARGETS: [(&str, &str, Bound); 11] = [
     ("list4/tls", CPU, Bound::MaxRatio(8.0 / 39.0)),
     ("put100/tls", RATE, Bound::MinRatio(3.8)),
     ("get/tls", RATE, Bound::MinRatio(5.5)),
@@ -29,12 +29,19 @@ const TARGETS: [(&str, &str, Bound); 12] = [
     ("defrag10m/tls", DURATION, Bound::MaxRatio(40.0 / 32.0)),
     ("defrag10m/tls", LONGEST_PUT, Bound::Max(500.0)),
     ("defrag10m/tls", REFUSED_PUTS, Bound::Max(0.0)),
-    ("build", DURATION, Bound::Max(240.0)),
+];
+
+/// Row, figure and an ordinary case in which the target is not known to hold, although the saved runs pass.
+const RESERVATIONS: [(&str, &str, &str); 2] = [
+    ("list4/tls", CPU, "runs of 10 s can miss it"),
+    ("defrag10m/tls", LONGEST_PUT, "a cached file can miss it"),
 ];
 
 #[derive(Debug, PartialEq)]
 enum Verdict {
     Met,
+    /// The saved runs pass, but the target has one of the [`RESERVATIONS`].
+    Reserved(&'static str),
     Missed,
     TooFewRuns,
 }
@@ -42,7 +49,7 @@ enum Verdict {
 impl Bound {
     /// Returns the bounded quantity for each run.
     fn values(self, results: &Results, row: &str, figure: &str) -> Vec<f64> {
-        let samples = samples(results, row, figure);
+        let samples = results.row(row).map(|record| record.samples(figure)).unwrap_or_default();
         match self {
             Bound::Max(_) => samples.iter().map(|sample| sample.ours).collect(),
             Bound::MaxRatio(_) | Bound::MinRatio(_) => samples.iter().filter_map(Sample::ratio).collect(),
@@ -55,42 +62,38 @@ impl Bound {
             Bound::Max(limit) | Bound::MaxRatio(limit) => *value <= limit,
             Bound::MinRatio(limit) => *value >= limit,
         });
+        let reservation = RESERVATIONS.iter().find(|entry| (entry.0, entry.1) == (row, figure));
         match holds {
             false => Verdict::Missed,
             true if values.len() < RUNS_MIN => Verdict::TooFewRuns,
-            true => Verdict::Met,
+            true => reservation.map_or(Verdict::Met, |(_, _, case)| Verdict::Reserved(case)),
         }
     }
 }
 
-fn samples(results: &Results, row: &str, figure: &str) -> Vec<Sample> {
-    results.row(row).map(|record| record.samples(figure)).unwrap_or_default()
-}
-
-/// Counts the targets that are missed or lack runs.
+/// Counts the targets that the saved runs miss, or that lack runs.
 pub fn unmet(results: &Results) -> usize {
-    TARGETS.iter().filter(|(row, figure, bound)| bound.judge(results, row, figure) != Verdict::Met).count()
+    let verdicts = TARGETS.iter().map(|(row, figure, bound)| bound.judge(results, row, figure));
+    verdicts.filter(|verdict| matches!(verdict, Verdict::Missed | Verdict::TooFewRuns)).count()
 }
 
 pub fn table(results: &Results) -> String {
-    let mut table = "| row | figure | Go | ours | target | each run | result |\n".to_owned();
-    table += "|---|---|---:|---:|---|---|---|\n";
+    let mut table = "| row | figure | target | each run | result |\n".to_owned();
+    table += "|---|---|---|---|---|\n";
     for (row, figure, bound) in TARGETS {
-        let samples = samples(results, row, figure);
-        let [go, ours, _] = cells(&samples);
         let target = match bound {
-            Bound::MaxRatio(limit) => format!("≤ {} × Go", short(limit)),
-            Bound::MinRatio(limit) => format!("≥ {} × Go", short(limit)),
+            Bound::MaxRatio(limit) => format!("≤ {} × etcd", short(limit)),
+            Bound::MinRatio(limit) => format!("≥ {} × etcd", short(limit)),
             Bound::Max(limit) => format!("≤ {}", short(limit)),
         };
         let runs: Vec<String> = bound.values(results, row, figure).into_iter().map(short).collect();
         let result = match bound.judge(results, row, figure) {
             Verdict::Met => "met".to_owned(),
+            Verdict::Reserved(case) => format!("**not assured**: {case}"),
             Verdict::Missed => "**missed**".to_owned(),
             Verdict::TooFewRuns => format!("**{} of {} runs measured**", runs.len(), RUNS_MIN),
         };
-        table +=
-            &format!("| `{row}` | {figure} | {go} | {ours} | {target} | {} | {result} |\n", runs.join(", "));
+        table += &format!("| `{row}` | {figure} | {target} | {} | {result} |\n", runs.join(", "));
     }
     table
 }
@@ -114,6 +117,16 @@ mod tests {
         for bound in [Bound::MinRatio(3.1), Bound::MaxRatio(4.9), Bound::Max(29.0)] {
             assert_eq!(judge(bound, &runs), Verdict::Missed);
         }
+    }
+
+    #[test]
+    fn a_target_with_a_reservation_is_never_shown_as_met() {
+        let line = |longest_ms: f64| {
+            let record = Record::example("defrag10m/tls", LONGEST_PUT, &[&[9_000.0, longest_ms][..]; 3]);
+            table(&Results(vec![record])).lines().find(|line| line.contains(LONGEST_PUT)).unwrap().to_owned()
+        };
+        assert!(line(50.0).ends_with("| **not assured**: a cached file can miss it |"));
+        assert!(line(600.0).ends_with("| **missed** |"));
     }
 
     #[test]

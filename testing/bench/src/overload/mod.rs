@@ -16,7 +16,7 @@ use self::timeline::{STEP, Timeline};
 use crate::http2::{Event, Keep};
 use crate::load::{Pool, Work};
 use crate::plan::{Plan, Size};
-use crate::results::{Figures, Run, figures, series_figures};
+use crate::results::{COMPLETE_LISTS, Figures, Run, SMALL_CALLS_P99, figures, series_figures};
 use crate::server::Server;
 use crate::work::{RANGE, TXN, encode, scatter, value};
 
@@ -76,12 +76,12 @@ fn measure(program: &Path, plan: &Plan, home: &Path) -> Result<Figures, Failure>
     }
     let totals = figures([
         (KILLED, f64::from(is_killed)),
-        ("complete lists", lists.complete as f64),
+        (COMPLETE_LISTS, lists.complete as f64),
         ("retries of lists", f64::from(lists.retries)),
         ("until the last list or the kill, s", lists.time.as_secs_f64()),
         ("peak anonymous memory, MiB", timeline.memory_mib.iter().copied().fold(0.0, f64::max)),
         ("p99 of small calls before the lists, ms", timeline.p99_ms(Duration::ZERO..margin)),
-        ("p99 of small calls beside the lists, ms", timeline.p99_ms(margin..margin + lists.time)),
+        (SMALL_CALLS_P99, timeline.p99_ms(margin..margin + lists.time)),
         ("failed small calls", timeline.failed() as f64),
     ]);
     let memory = series_figures(MEMORY_SERIES, &timeline.memory_mib);
