@@ -21,8 +21,6 @@ use transport::tls::names::common_name;
 use transport::tls::san;
 use transport::{ClientStream, Prefixed, Rejected, Secured, Security, Stream, log_rejected};
 
-use crate::authority::activity::Activity;
-use crate::authority::{BATCH_BYTES, RepairingStream};
 use crate::config::{Keepalive, Serves};
 use crate::grpc::body::BoxFuture;
 use crate::grpc::call::Connection;
@@ -30,6 +28,8 @@ use crate::grpc::{Body, Router};
 use crate::http::gateway_path;
 use crate::http::plain::missing_host;
 use crate::http1::Exchange;
+use crate::http2_shim::activity::Activity;
+use crate::http2_shim::{BATCH_BYTES, RepairingStream};
 
 /// The first bytes of every HTTP/2 connection.
 pub(crate) const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

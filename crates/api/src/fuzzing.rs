@@ -20,7 +20,6 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use transport::Security;
 
-use crate::authority::fuzzing::Repaired;
 use crate::budget::Budget;
 use crate::config::{ApiConfig, MetricsLevel, Serves};
 use crate::connection::{PREFACE, Shared, Via, serve_http};
@@ -30,6 +29,7 @@ use crate::grpc::call::Connection;
 use crate::grpc::framing::{Encoding, Framing};
 use crate::grpc::metrics::GrpcMetrics;
 use crate::http::Routes;
+use crate::http2_shim::fuzzing::Repaired;
 use crate::request::check;
 use crate::service;
 
@@ -47,7 +47,7 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// size.
 ///
 /// Checks that the read size does not affect the output, and that the output needs no further repair.
-pub fn authority(data: &[u8]) {
+pub fn http2_shim(data: &[u8]) {
     let Some((&cut, client)) = data.split_first() else { return };
     let client = [PREFACE, client].concat();
     let whole = Repaired::of(&client, client.len());

@@ -11,7 +11,7 @@
 //! A request passes through these layers:
 //!
 //! 1. [`transport::Security`] performs the TLS handshake, if any.
-//! 2. `authority` repairs HTTP/2 header blocks and counts pings.
+//! 2. `http2_shim` repairs HTTP/2 header blocks, counts pings and batches writes.
 //! 3. `connection` runs hyper and passes the request to `grpc` or `http`.
 //! 4. `http` serves health and metrics itself. `json_gateway` turns requests below `/v3` into gRPC calls.
 //! 5. `grpc` finds the handler. In `etcd grpc-proxy`, that is [`proxy`], which forwards the call to a member.
@@ -20,7 +20,6 @@
 //!
 //! `budget` bounds the memory of large responses. [`spans`] reports the duration of calls to a trace collector.
 
-mod authority;
 mod budget;
 mod claims;
 pub mod config;
@@ -33,6 +32,7 @@ pub mod fuzzing;
 mod grpc;
 mod http;
 mod http1;
+mod http2_shim;
 mod hub;
 mod json_gateway;
 pub mod proxy;

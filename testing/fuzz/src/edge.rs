@@ -107,7 +107,7 @@ fn watch() -> WatchRequest {
     WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
 }
 
-pub fn authority_seeds() -> Vec<Vec<u8>> {
+pub fn http2_shim_seeds() -> Vec<Vec<u8>> {
     let good = call(1, "/etcdserverpb.KV/Put", "a:2379", &framed(&put()));
     let old = call(
         3,

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use super::framing::Encoding;
 use super::metrics::{ByteCounters, MethodMetrics};
 use super::status::{Code, Status};
-use crate::authority::activity::Activity;
+use crate::http2_shim::activity::Activity;
 use crate::spans::{Operation, Recording};
 
 /// State shared by all calls on a connection.

@@ -12,9 +12,9 @@ use std::task::{Context, Poll, ready};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
-use crate::authority::BATCH_BYTES;
 use crate::budget::Budget;
 use crate::grpc::message::PIECE_BYTES;
+use crate::http2_shim::BATCH_BYTES;
 
 /// Up to this many lists are sent without turns, which cost a system call each.
 const UNPACED_LISTS_MAX: usize = 12;

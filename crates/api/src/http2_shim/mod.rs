@@ -1,4 +1,5 @@
-//! A layer between the socket and h2 that repairs `:authority` headers and enforces the ping policy.
+//! A layer between the socket and h2 that repairs `:authority` headers, enforces the ping policy and batches
+//! writes.
 //!
 //! Old clients send an invalid `:authority`. etcdctl 3.4.23 and Kubernetes 1.20 send a whole URL with
 //! `Maintenance/Status`, and client 3.5.0 sends `#initially=[http://a:2379;…]` with every call. grpc-go

@@ -270,7 +270,7 @@ fn fragment_of_headers(header: FrameHeader, payload: &[u8]) -> Option<&[u8]> {
 pub(super) mod tests {
     use super::*;
 
-    pub(in crate::authority) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    pub(in crate::http2_shim) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
         let mut out = Vec::new();
         FrameHeader { length: payload.len(), kind, flags, stream }.write(&mut out);
         out.extend_from_slice(payload);
@@ -278,7 +278,7 @@ pub(super) mod tests {
     }
 
     /// Encodes `:authority` with incremental indexing and without Huffman coding.
-    pub(in crate::authority) fn authority(value: &str) -> Vec<u8> {
+    pub(in crate::http2_shim) fn authority(value: &str) -> Vec<u8> {
         let mut block = vec![0x41, value.len() as u8];
         block.extend_from_slice(value.as_bytes());
         block
