@@ -1,4 +1,7 @@
 //! Fetches a member's metrics and other pages over HTTP.
+//!
+//! The exchange is one write and one read on the pool's own connector, which is less code than driving
+//! hyper's client.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! JSON as Go's `encoding/json` writes it: fields in order, bytes in base64, `<`, `>` and `&` escaped.
+//!
+//! `serde_json` does not escape those characters, and its `Value` has no bytes. This module only writes JSON.
 
 use std::fmt;
 

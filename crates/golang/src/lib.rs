@@ -1,5 +1,7 @@
 //! Go behaviour that is visible in the input and output of etcd and its tools: numbers, durations, quoted
 //! strings, JSON, URLs, OS error texts and tables.
+//!
+//! Rust's libraries for these formats accept other inputs than Go's, and word their errors differently.
 
 pub mod csv;
 pub mod duration;

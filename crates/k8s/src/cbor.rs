@@ -1,5 +1,10 @@
 //! Metadata in CBOR (RFC 8949), an optional encoding of custom resources. It has the structure of the JSON.
 //!
+//! The reader only skips items and borrows strings, and an object may be nested thousands of levels deep.
+//! `cbor4ii` skips by recursion and stops at 256 levels. `ciborium-ll` cannot skip, so its five crates would
+//! replace only `take_head`. `minicbor` would fit, but its licence (BlueOak-1.0.0) is not among those that
+//! `cargo xtask dependencies` accepts.
+//!
 //! Kubernetes writes no indefinite lengths, so they count as malformed.
 
 use crate::metadata::{Encoding, Metadata, text};

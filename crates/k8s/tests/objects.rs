@@ -36,6 +36,13 @@ fn foreign_values_have_no_metadata() {
 }
 
 #[test]
+fn deeply_nested_cbor_is_skipped() {
+    let spec = [&b"\x44spec"[..], &vec![0x81; 10_000], b"\0"].concat();
+    let value = [&b"\xd9\xd9\xf7\xa3"[..], &spec, b"\x44kind\x46Widget\x4aapiVersion\x42v1"].concat();
+    assert_eq!(Metadata::read(&value).unwrap().kind.as_deref(), Some("Widget"));
+}
+
+#[test]
 fn damage_causes_no_panic() {
     for value in [PROTOBUF, JSON, CBOR] {
         for at in 0..value.len() {

@@ -1,5 +1,9 @@
 //! An HPACK decoder that mirrors the sender's dynamic table, and re-encodes each header block as literals
 //! that use no table. Source: RFC 7541.
+//!
+//! h2 keeps its own decoder private. `loona-hpack` rebuilds a hash map of the Huffman code for every coded
+//! string, which is too slow for the path of every request. It also does not report which fields must never
+//! be indexed.
 
 use std::collections::VecDeque;
 

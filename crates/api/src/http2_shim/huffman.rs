@@ -1,5 +1,8 @@
 //! HPACK's Huffman code, decoding only. Source: RFC 7541, appendix B.
 //!
+//! h2 keeps its own decoder private. `httlib-huffman` accepts padding of zeros, which the RFC makes an error,
+//! and `loona-hpack` searches hash maps bit by bit.
+//!
 //! The code is canonical: codes of equal length are consecutive and in symbol order. The tables can therefore
 //! be computed from the code lengths, at compile time.
 

@@ -1,4 +1,7 @@
 //! Splits a request body into JSON objects as it arrives.
+//!
+//! This module only finds the end of each object; `serde_json` parses it. That library's stream reader cannot
+//! resume an incomplete object, so it would parse a large request again after every piece.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -1,4 +1,8 @@
 //! Sends finished spans to the collector in batches.
+//!
+//! `opentelemetry-otlp` and its SDK would add 11 crates and a thread to replace one batching loop and one
+//! gRPC call. They also connect through tonic's channel, which ignores `HTTPS_PROXY`; etcd's exporter and our
+//! client honour it.
 
 use std::time::Duration;
 

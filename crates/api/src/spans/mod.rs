@@ -1,5 +1,7 @@
 //! Distributed tracing: records a span for each sampled call and exports it to an OpenTelemetry collector.
 //!
+//! The module `export` explains why OpenTelemetry's SDK is not used.
+//!
 //! Source: etcd `server/embed/config_tracing.go`; OpenTelemetry's conventions for gRPC; W3C Trace Context.
 
 mod export;

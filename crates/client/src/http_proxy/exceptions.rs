@@ -1,5 +1,8 @@
 //! Hosts that are dialled directly: this machine, and those in `NO_PROXY`.
 //!
+//! hyper-util's `Matcher` differs from Go: it supports no ports in the list, and sends loopback addresses to
+//! the proxy.
+//!
 //! Source: `golang.org/x/net/http/httpproxy`. Names are compared as text and never resolved.
 
 use std::net::IpAddr;

@@ -1,5 +1,8 @@
 //! Tunnels through the HTTP proxy that `HTTPS_PROXY` names.
 //!
+//! hyper-util's `Tunnel` drops the bytes that arrive together with the proxy's response, such as the member's
+//! first frame. Its errors also omit the proxy's status line.
+//!
 //! Compat: grpc-go uses this variable for endpoints with and without TLS, and ignores `HTTP_PROXY`. It sends a plain
 //! `CONNECT` request whatever the scheme of the proxy's URL is.
 

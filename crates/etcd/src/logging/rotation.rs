@@ -1,5 +1,9 @@
 //! Log rotation. A full log file is renamed to a backup, which is later compressed or removed.
 //!
+//! Backups must have etcd's names, `etcd-<time>.log`, so that either program removes the other's old backups.
+//! `file-rotate`, `logroller` and `rolling-file` append a suffix after `.log` when they rotate by size, and
+//! `tracing-appender` rotates only by time.
+//!
 //! Compat: file names, options and defaults match lumberjack, the library that etcd uses.
 
 use std::collections::BTreeMap;

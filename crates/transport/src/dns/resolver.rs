@@ -1,4 +1,7 @@
 //! A DNS client for the name servers in `/etc/resolv.conf`.
+//!
+//! `hickory-resolver` would add 40 crates, among them a cache and Unicode's tables for international names.
+//! Only SRV and PTR records are queried here, and the search order and error texts must be Go's.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
