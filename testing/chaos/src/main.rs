@@ -54,13 +54,13 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use crate::availability::Gaps;
-use crate::cluster::{Program, Setup};
+use crate::cluster::Setup;
 use crate::data::Data;
 use crate::episode::{Course, Plan};
 use crate::history::Record;
 use crate::lease_bound::Promise;
 use crate::liar::LIES;
-use crate::options::{Episode, Links, Options, Quota};
+use crate::options::{Episode, KINDS, Links, Options, Quota};
 
 /// Time limit for an episode's remaining tasks to end.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(10);
@@ -184,8 +184,7 @@ fn check_and_report(records: &[Record], folder: &Path, promise: Promise, gaps: &
 fn repeat_command(options: &Options, episode: &Episode) -> String {
     let programs = &options.clusters[episode.cluster];
     let members = &programs[..programs.len() - 1];
-    let kinds = ["go", Program::GO_3_6, "ours"];
-    let is_mixed = members.iter().all(|program| kinds.contains(&program.name.as_str()));
+    let is_mixed = members.iter().all(|program| KINDS.contains(&program.name.as_str()));
     let members = match is_mixed && options.roll.is_empty() {
         true => members.iter().map(|program| program.name.clone()).collect::<Vec<_>>().join(","),
         false => members.len().to_string(),

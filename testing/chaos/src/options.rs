@@ -1,5 +1,6 @@
 //! Command line options.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ chaos [options]
   --go PATH         binary for the kind `go`
   --go-3.6 PATH     binary for the kind `go-3.6`, the previous release
   --ours PATH       binary for the kind `ours`
+  --released PATH   binary for the kind `released`, an older Kelson
   --roll KINDS      instead of faults, switch the members one by one through these kinds
                     (go-3.6,ours,go-3.6), keeping their data; --members must be sizes
   --links KIND      direct, or proxied to allow slow links (default: alternating)
@@ -31,6 +33,9 @@ chaos [options]
   --lie NAME        falsify responses to test the checkers: stale-reads, lose-put, drop-event,
                     repeat-event
   --check FILE      only check a saved history";
+
+/// The kinds of member. The flag `--KIND PATH` names the binary of each.
+pub const KINDS: [&str; 4] = ["go", Program::GO_3_6, "ours", "released"];
 
 /// Approximate duration of one episode.
 const EPISODE: Duration = Duration::from_secs(100);
@@ -97,8 +102,7 @@ impl Options {
             check: None,
             programs: String::new(),
         };
-        let (mut members, mut etcds) = (Vec::new(), Vec::<PathBuf>::new());
-        let (mut go, mut go_3_6, mut ours) = (None, None, None);
+        let (mut members, mut kinds) = (Vec::new(), Kinds::default());
         let mut roll = None;
         let mut arguments = arguments.iter();
         while let Some(flag) = arguments.next() {
@@ -110,11 +114,8 @@ impl Options {
                 "--minutes" => options.time = minutes(&value()?)?,
                 "--seed" => options.seed = value()?.parse().during("--seed")?,
                 "--members" => members.push(value()?),
-                "--etcd" => etcds.push(value()?.into()),
-                "--go" => go = Some(PathBuf::from(value()?)),
-                "--go-3.6" => go_3_6 = Some(PathBuf::from(value()?)),
+                "--etcd" => kinds.etcds.push(value()?.into()),
                 "--roll" => roll = Some(value()?),
-                "--ours" => ours = Some(PathBuf::from(value()?)),
                 "--links" => options.links = Some(links(&value()?)?),
                 "--quota" => options.quota = Some(quota(&value()?)?),
                 "--tls" => options.with_tls = true,
@@ -125,20 +126,21 @@ impl Options {
                 "--lie" => options.lie = Some(lie(&value()?)?),
                 "--check" => options.check = Some(value()?.into()),
                 "--help" => return fail(USAGE),
-                _ => return fail(format!("unknown option {flag:?}\n{USAGE}")),
+                _ => match KINDS.into_iter().find(|kind| flag.strip_prefix("--") == Some(kind)) {
+                    Some(kind) => drop(kinds.paths.insert(kind, value()?.into())),
+                    None => return fail(format!("unknown option {flag:?}\n{USAGE}")),
+                },
             }
         }
         if options.check.is_some() {
             return Ok(options);
         }
         if members.is_empty() {
-            members = match etcds.len() {
+            members = match kinds.etcds.len() {
                 0 | 1 => vec!["3".to_owned(), "5".to_owned()],
                 count => vec![count.to_string()],
             };
         }
-        let kinds =
-            Kinds { etcds: &etcds, go: go.as_deref(), go_3_6: go_3_6.as_deref(), ours: ours.as_deref() };
         if let Some(roll) = roll {
             options.roll = roll.split(',').map(|kind| kinds.kind(kind)).collect::<Outcome<_>>()?;
             if options.roll.len() < 2 {
@@ -201,14 +203,14 @@ impl Options {
     }
 }
 
-struct Kinds<'a> {
-    etcds: &'a [PathBuf],
-    go: Option<&'a Path>,
-    go_3_6: Option<&'a Path>,
-    ours: Option<&'a Path>,
+/// The binaries that the command line names.
+#[derive(Default)]
+struct Kinds {
+    etcds: Vec<PathBuf>,
+    paths: BTreeMap<&'static str, PathBuf>,
 }
 
-impl Kinds<'_> {
+impl Kinds {
     /// Returns one program per member, plus one for the spare slot.
     fn cluster(&self, spec: &str) -> Outcome<Vec<Program>> {
         let mut programs = match spec.parse::<usize>() {
@@ -223,7 +225,7 @@ impl Kinds<'_> {
     }
 
     fn any(&self, index: usize) -> Outcome<Program> {
-        match (self.etcds, self.ours, self.go) {
+        match (&self.etcds[..], self.paths.get("ours"), self.paths.get("go")) {
             ([], Some(ours), _) => program("ours", ours),
             ([], None, Some(go)) => program("go", go),
             ([], None, None) => fail(format!("no etcd to try: --etcd, --go or --ours\n{USAGE}")),
@@ -235,13 +237,10 @@ impl Kinds<'_> {
     }
 
     fn kind(&self, kind: &str) -> Outcome<Program> {
-        let path = match kind {
-            "go" => self.go,
-            Program::GO_3_6 => self.go_3_6,
-            "ours" => self.ours,
-            _ => return fail(format!("{kind:?}: members are of the kinds go, {} and ours", Program::GO_3_6)),
-        };
-        match path {
+        if !KINDS.contains(&kind) {
+            return fail(format!("{kind:?}: the kinds of member are {}", KINDS.join(", ")));
+        }
+        match self.paths.get(kind) {
             Some(path) => program(kind, path),
             None => fail(format!("{kind}: --{kind} PATH is required")),
         }
@@ -250,9 +249,7 @@ impl Kinds<'_> {
     fn words(&self) -> String {
         let mut words: Vec<String> =
             self.etcds.iter().map(|path| format!("--etcd {}", path.display())).collect();
-        words.extend(self.go.map(|path| format!("--go {}", path.display())));
-        words.extend(self.go_3_6.map(|path| format!("--go-3.6 {}", path.display())));
-        words.extend(self.ours.map(|path| format!("--ours {}", path.display())));
+        words.extend(self.paths.iter().map(|(kind, path)| format!("--{kind} {}", path.display())));
         words.join(" ")
     }
 }
@@ -354,6 +351,14 @@ mod tests {
         for wrong in ["--roll ours", "--roll go,ours", "--roll ours,go-3.7", "--members ours,ours,ours"] {
             assert!(parse(&format!("{text} {wrong}")).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_released_kelson_is_a_kind_of_its_own() {
+        let here = std::env::current_exe().unwrap().display().to_string();
+        let rolling = parse(&format!("--released {here} --ours {here} --roll released,ours")).unwrap();
+        assert_eq!(rolling.roll[0].name, "released");
+        assert_eq!(rolling.programs, format!("--ours {here} --released {here}"));
     }
 
     #[test]
