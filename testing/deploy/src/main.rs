@@ -22,6 +22,7 @@ mod shell;
 mod static_pod;
 mod systemd;
 mod transcript;
+mod way_back;
 
 use std::process::ExitCode;
 

@@ -121,7 +121,7 @@ fn stalled_snapshot(site: &Site) -> Outcome<Service> {
 }
 
 /// A member of etcd receives a file that is mostly free pages, and larger than its quota. The remedy in
-/// docs/compat.md ends its alarm.
+/// docs/mixed-clusters.md ends its alarm.
 fn free_pages_to_etcd(site: &Site) -> Outcome<Service> {
     let mut members = plan(site, "http")?;
     for member in &mut members {

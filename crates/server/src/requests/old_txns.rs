@@ -3,7 +3,7 @@
 //! Compat: such a member drops the top-level ranges of a transaction that it did not propose, before any check
 //! (etcd 3.6 `server/etcdserver/server.go`, `removeNeedlessRangeReqs`). If one of those ranges makes the transaction
 //! fail, the old member applies the writes while all others reject them, and the cluster diverges for good.
-//! docs/compat.md lists the cases that this check cannot prevent.
+//! docs/mixed-clusters.md lists the cases that this check cannot prevent.
 
 use membership::Version;
 use proto::etcdserverpb::request_op::Request;

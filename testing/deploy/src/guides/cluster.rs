@@ -22,6 +22,8 @@ impl Cluster {
         let [start] = guide.steps("Start")?;
         let [connect] = guide.steps("Connect")?;
         let [client] = guide.steps("Add a client")?;
+        // The suite `packages` runs this block.
+        guide.steps::<1>("From the Debian packages")?;
         guide.finish()?;
 
         let boot = |name| Host::boot(options, name);
@@ -36,8 +38,10 @@ impl Cluster {
         cluster.issue_certificates(&certificates)?;
         for (master, address) in cluster.masters.iter().zip(["10.0.0.11", "10.0.0.12", "10.0.0.13"]) {
             master.connect(workstation, address)?;
-            master.run(&install.replace("master-1", master.name).replace("10.0.0.11", address))?;
-            master.run(&configure)?;
+            master.run(&install)?;
+            // The block's `sed` names the first master literally, so only the variables are replaced.
+            let variables = format!("NAME={} ADDRESS={address}", master.name);
+            master.run(&configure.replace("NAME=master-1 ADDRESS=10.0.0.11", &variables))?;
             master.run(&format!("echo '{TEST_SETTINGS}' >> /etc/etcd/etcd.env"))?;
         }
         cluster.on_all(&start)?;

@@ -5,6 +5,7 @@
 use super::host::Host;
 use crate::guide::Guide;
 use crate::options::Options;
+use crate::way_back::WayBack;
 
 const ETCD: &str = "/root/etcd-3.6";
 const KELSON: &str = "/usr/local/bin/etcd";
@@ -13,14 +14,12 @@ pub fn run(options: &Options, distribution: &'static str) -> Result<(), String> 
     let guide = Guide::read(format!("docs/switch/{distribution}.md"))?;
     let [check] = guide.steps("Check")?;
     let [verify] = guide.steps("Switch")?;
-    let [downgrade, status] = guide.steps("Go back")?;
     guide.finish()?;
 
     let host = Host::boot(options, distribution)?;
     let start = |program| format!("ln -sf {program} /opt/etcd; systemctl restart etcd");
-    let wait_for_storage = |version| {
-        host.wait_for(&format!("etcdctl endpoint status -w fields | grep 'StorageVersion.*{version}'"))
-    };
+    let has_storage =
+        |version| format!("etcdctl endpoint status -w fields | grep 'StorageVersion.*{version}'");
     host.receive(&options.peers.join("etcd-3.6/etcd"), "etcd-3.6")?;
     host.receive(&options.root.join(format!("testing/deploy/distributions/{distribution}.sh")), "prepare")?;
     host.run("ip address add 10.0.0.11/32 dev lo; mkdir -p /opt; . ./prepare; systemctl daemon-reload")?;
@@ -31,16 +30,15 @@ pub fn run(options: &Options, distribution: &'static str) -> Result<(), String> 
     host.run(&start(KELSON))?;
     host.prints(&verify, "3.7.5")?;
     host.run("etcdctl put by/kelson 2")?;
-    wait_for_storage("3.7")?;
+    host.wait_for(&has_storage("3.7"))?;
 
     // The guides say that etcd 3.6 refuses the data now.
     host.fails(&start(ETCD), "failed")?;
     host.wait_for("journalctl -u etcd -o cat | grep '3.7.0.* is not supported'")?;
     host.run(&start(KELSON))?;
 
-    host.run(&downgrade)?;
-    wait_for_storage("3.6")?;
-    host.prints(&status, "3.6.0")?;
+    host.run(&WayBack::read()?.lower_version)?;
+    host.run(&has_storage("3.6.0"))?;
     host.run(&start(ETCD))?;
     host.prints("etcdctl get by/ --prefix", "by/etcd\n1\nby/kelson\n2\n")
 }

@@ -1,5 +1,6 @@
 //! Runs the commands of the guides in `docs/` on systemd containers, and checks their effects.
 
+mod auth;
 mod certificates;
 mod cluster;
 mod distributions;
@@ -45,7 +46,7 @@ fn three_masters(options: &Options) -> Result<(), String> {
     check("a lost majority", operations::lost_majority(cluster, guide))?;
     check("backup and restore", operations::backup_and_restore(cluster, guide))?;
     check("a new CA", certificates::replace_ca(cluster, guide))?;
-    check("a forgotten root password", operations::root_password(cluster, guide))?;
+    check("authentication, and a forgotten root password", auth::run(cluster))?;
     guide.finish()
 }
 

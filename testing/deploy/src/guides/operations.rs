@@ -115,15 +115,3 @@ pub fn backup_and_restore(cluster: &Cluster, guide: &Guide) -> Result<(), String
     first.run("test -d /var/lib/etcd/member.~1~/wal")?;
     cluster.check_whole("backed-up")
 }
-
-pub fn root_password(cluster: &Cluster, guide: &Guide) -> Result<(), String> {
-    let [reset] = guide.steps("A forgotten root password")?;
-    let master = &cluster.masters[0];
-    master.run("etcdctl user add root:forgotten; etcdctl auth enable")?;
-    master.fails("echo new | etcdctl user passwd root --interactive=false", "user name not found")?;
-
-    let output = cluster.workstation.output(&reset)?;
-    let password = output.lines().last().unwrap_or_default();
-    master.fails("etcdctl --user root:forgotten user list", "authentication failed")?;
-    cluster.on_all(&format!("etcdctl --user root:{password} user list"))
-}

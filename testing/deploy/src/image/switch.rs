@@ -3,6 +3,7 @@
 use super::{NAME, control_plane, kubelet, sh};
 use crate::guide::Guide;
 use crate::transcript::Transcript;
+use crate::way_back::WayBack;
 
 const VERSIONS: &str = r#"echo $(etcdctl endpoint status -w fields | grep -E '^"(Storage)?Version"' | cut -d'"' -f4 | cut -d. -f1,2)"#;
 const OBJECTS: &str = "kubectl get configmaps --output 'jsonpath={.items[*].metadata.name}'";
@@ -45,7 +46,9 @@ fn follow_guide() -> Result<(), String> {
     // A repeated check must not overwrite the saved image line.
     follow("Check")?;
 
-    follow("Go back")?;
+    let way_back = WayBack::read()?;
+    run(&way_back.lower_version)?;
+    run(&way_back.kubeadm)?;
     transcript.expect("back: server and storage version", run(VERSIONS)?, "3.6 3.6")?;
     transcript.expect("kubeadm's image", run(CONFIGURED_IMAGE)?, &default_image)?;
     run("diff $MANIFEST original.yaml; kubectl create configmap 3-back")?;

@@ -4,6 +4,7 @@ mod bootstrap;
 mod contents;
 mod debian;
 mod install;
+mod master;
 mod refusals;
 mod switch;
 
@@ -22,6 +23,8 @@ pub fn run(options: &Options) -> Result<(), String> {
         Command::new(xtask).args(["release", "--programs"]).arg(&options.ours).arg("--out").arg(&release),
     )?;
     contents::check(&release)?;
+    let issue = options.root.join("deploy/certificates.sh");
+    succeed(Command::new(issue).args(master::CERTIFICATES).current_dir(&release))?;
 
     let system = bootstrap::root(&options.root.join("target/debootstrap"))?;
     let debian = Debian::boot(&system, &release, &options.peers)?;
@@ -30,6 +33,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     refusals::check(&debian)?;
     switch::in_one_step(&debian, &switch)?;
     switch::over_etcd_3_6(&debian, &switch)?;
+    master::check(&debian)?;
     install::tarball(&debian, &install)?;
     install.finish()?;
     switch.finish()

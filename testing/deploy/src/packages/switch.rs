@@ -2,6 +2,7 @@
 
 use super::debian::{Debian, INSTALL_DEBIANS, INSTALL_OURS};
 use crate::guide::Guide;
+use crate::way_back::WayBack;
 
 /// Changes Debian's settings, and adds a drop-in with a command that needs root.
 const CUSTOMISE: &str = "
@@ -23,7 +24,7 @@ const OPEN_WITH_DEBIANS: &str = "
 
 pub fn in_one_step(debian: &Debian, guide: &Guide) -> Result<(), String> {
     println!("-- from Debian's etcd in one step");
-    let [switch, go_back] = guide.steps("In one step")?;
+    let [switch] = guide.steps("In one step")?;
     debian.run(INSTALL_DEBIANS)?;
     debian.wait_for_cluster_version("3.")?;
     debian.run("etcdctl put greeting hello; cp /usr/bin/etcd /tmp/debian-etcd")?;
@@ -34,7 +35,7 @@ pub fn in_one_step(debian: &Debian, guide: &Guide) -> Result<(), String> {
 
     debian.wait_for_cluster_version("3.7")?;
     debian.expect("Debian's etcd cannot take the data back", OPEN_WITH_DEBIANS, "downgrade")?;
-    debian.run(&go_back)?;
+    debian.run(&WayBack::read()?.to_copy)?;
     debian.expect_running("/usr/bin/etcd", "go1")?;
     debian.expect_greeting("but it opens the copy", "hello")?;
     debian.reset()
@@ -71,13 +72,13 @@ fn switch_and_go_back(debian: &Debian, guide: &Guide) -> Result<(), String> {
     debian.run("etcdctl put greeting again")?;
     debian.wait_for_cluster_version("3.7")?;
 
-    let [downgrade, status, restore] = guide.steps("Go back")?;
-    // The storage version is the table's fourth column.
-    let storage_version = format!("{} | awk -F │ '{{ print $5 }}'", status.trim());
-    debian.wait_for(&storage_version, "3.7")?;
-    debian.run(&downgrade)?;
-    debian.wait_for(&storage_version, "3.6")?;
-    debian.run(&restore)?;
+    let way_back = WayBack::read()?;
+    let with_our_etcdctl = |script: &str| debian.run(&format!("PATH=$PWD/kelson:$PATH\n{script}"));
+    let storage_version = "kelson/etcdctl endpoint status -w fields | grep StorageVersion";
+    debian.wait_for(storage_version, "3.7")?;
+    with_our_etcdctl(&way_back.lower_version)?;
+    debian.expect("the storage version is lowered", storage_version, "3.6")?;
+    with_our_etcdctl(&way_back.systemd)?;
     debian.expect_running("/usr/local/bin/etcd", "Version: 3.6")?;
     debian.expect_greeting("etcd 3.6 has Kelson's write", "again")
 }

@@ -55,7 +55,7 @@ fn release(running: &Running) -> Option<Version> {
     running.status.version.split(['-', '+']).next()?.parse().ok()
 }
 
-/// Returns the objection to a release, if any. Source: "Mixed clusters" in docs/compat.md.
+/// Returns the objection to a release, if any. Source: docs/mixed-clusters.md.
 fn judge(release: Option<Version>, members: usize) -> Option<(Status, &'static str)> {
     match release.map(|it| (it.major, it.minor, it.patch)) {
         Some((3, ..5, _)) => Some((Status::Fail, "is too old: upgrade to etcd 3.5 or later first")),
