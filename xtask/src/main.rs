@@ -6,6 +6,7 @@ mod ci;
 mod dependencies;
 mod deploy;
 mod fuzz;
+mod help;
 mod image;
 mod install;
 mod interop;
@@ -18,6 +19,7 @@ mod pgo;
 mod power;
 mod programs;
 mod release;
+mod released;
 mod shell;
 mod tidy;
 
@@ -51,6 +53,7 @@ const COMMANDS: &[Command] = &[
     kubernetes::COMMAND,
     deploy::COMMAND,
     outages::COMMAND,
+    released::COMMAND,
     lockstep::COMMAND,
     chaos::COMMAND,
     power::COMMAND,

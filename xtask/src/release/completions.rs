@@ -2,7 +2,7 @@
 //!
 //! Each script selects a list of words by the subcommands typed so far. For a flag's value, it offers file names.
 
-use super::help::Topic;
+use crate::help::Topic;
 
 const BASH: &str = r#"# bash completion for etcd
 _etcd() {

@@ -1,7 +1,7 @@
 //! Formats a program's help as a man page.
 
-use super::help::{Flag, Topic};
 use super::{KELSON_VERSION, PROGRAMS};
+use crate::help::{Flag, Topic};
 
 /// Returns the page in roff. `topics` begins with the program itself.
 pub fn page(program: &str, topics: &[Topic], date: &str) -> String {

@@ -4,7 +4,6 @@
 
 mod completions;
 mod debian;
-mod help;
 pub mod libraries;
 mod manual;
 pub mod notices;
@@ -16,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use crate::programs::{NAMES as PROGRAMS, PROFILE, Source};
 use crate::shell::{self, command, output, root};
-use crate::{Command, Failure};
+use crate::{Command, Failure, help};
 use tree::Tree;
 
 pub const COMMAND: Command = Command {

@@ -1,4 +1,4 @@
-//! Reads commands and flags from the programs' `--help`, so that man pages and completions match the programs.
+//! Reads commands and flags from the programs' `--help`, for man pages, completions and the comparison with releases.
 
 use std::path::Path;
 use std::process::Command;
