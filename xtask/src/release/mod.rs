@@ -130,7 +130,7 @@ impl Release {
             tree.copy(program, &self.programs.join(program))?;
             self.add_help(&tree, "share", "site-functions", program)?;
         }
-        for name in ["README.md", "LICENSE", "CHANGELOG.md", "docs", "deploy"] {
+        for name in ["README.md", "LICENSE", "CHANGELOG.md", "SECURITY.md", "docs", "deploy"] {
             tree.copy(name, &root().join(name))?;
         }
         fs::remove_dir_all(tree.0.join("deploy/debian"))?;

@@ -3,10 +3,12 @@
 //! - Dependencies between crates, and between the layers of `server`, point one way.
 //! - Core crates use no runtime, socket, file or randomness, neither as a dependency nor in their code.
 //! - No test is ignored, and every crate has the workspace's lints.
+//! - No link in a Markdown file is broken.
 //!
 //! It also lists long files.
 
 mod layers;
+mod links;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,7 +21,7 @@ use crate::{Command, Failure};
 
 pub const COMMAND: Command = Command {
     name: "tidy",
-    about: "check dependency direction, sans-IO cores, file lengths",
+    about: "check dependency direction, sans-IO cores, links, file lengths",
     run: |_| check(),
 };
 
@@ -111,6 +113,7 @@ pub fn check() -> Result<(), Failure> {
     let mut packages = packages(&serde_json::from_str(&metadata)?);
     packages.sort_by(|a, b| a.folder.cmp(&b.folder));
     let mut faults = arrows(&packages);
+    faults.extend(links::faults()?);
     let mut lengths = Vec::new();
     for package in &packages {
         faults.extend(package_faults(package)?);
