@@ -8,18 +8,16 @@ use std::path::Path;
 use std::time::Instant;
 
 use bolt::Db;
-use disk::{Disk, OpenMode, RealDisk, parent_of};
+use disk::{Disk, OpenMode, RealDisk};
 use golang::duration;
 use golang::number::human_bytes;
+use storage::{DEFRAG_COPY_NAME, ReplaceError};
 
 use crate::log::{self, Level, Value};
 use crate::open::{Access, LockWait, OpenError, open};
 use crate::progress::Progress;
 
 const CALLER: &str = "defrag.rs";
-
-/// If an interrupted run leaves this file, the member removes it at start-up.
-const COPY_NAME: &str = "db.tmp.defrag";
 
 #[derive(Debug)]
 pub enum DefragError {
@@ -54,7 +52,7 @@ pub fn defragment(file: &Path, wait: LockWait) -> Result<(), DefragError> {
     before.push_to(&mut fields);
     log::line(Level::Info, CALLER, "defragmenting", &fields);
 
-    let copy = file.with_file_name(COPY_NAME);
+    let copy = file.with_file_name(DEFRAG_COPY_NAME);
     let after = match copy_and_replace(&db, file, &copy) {
         Ok(after) => after,
         Err(error) => {
@@ -102,8 +100,10 @@ fn copy_and_replace(db: &Db, file: &Path, copy: &Path) -> Result<Sizes, DefragEr
     keep_owner(file, copy).map_err(io("give the copy the owner of the file"))?;
     let copied = open(copy, Access::Write, LockWait::Forever, None).map_err(DefragError::Open)?;
     let sizes = Sizes::of(&copied);
-    RealDisk.rename(copy, file).map_err(io("rename the copy"))?;
-    RealDisk.sync_dir(parent_of(file)).map_err(io("sync the directory"))?;
+    storage::replace_database(&RealDisk, copy, file).map_err(|error| match error {
+        ReplaceError::Rename(error) => DefragError::Io { action: "rename the copy", error },
+        ReplaceError::SyncDir(error) => DefragError::Io { action: "sync the directory", error },
+    })?;
     Ok(sizes)
 }
 

@@ -6,9 +6,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use golang::system_error;
+use storage::snapshot::{CHECKSUM_BYTES, trailing_bytes};
 
 use crate::open::{Access, LockWait, OpenError, open};
-use crate::restore::{Contents, HASH_BYTES, Restore, RestoreError, SECTOR_BYTES};
+use crate::restore::{Contents, Restore, RestoreError};
 
 pub const BUMP_FLAGS: &str = "--bump-revision 1000000000 --mark-compacted";
 const REPLACE: &str = "copy it again, or take a new one with \"etcdctl snapshot save\"";
@@ -77,9 +78,12 @@ pub fn for_file(path: &Path) -> Option<String> {
 
 /// Returns a hint if a valid database is followed by bytes that cannot be a checksum.
 pub fn for_checksum(path: &Path) -> Option<String> {
-    let rest = fs::metadata(path).ok()?.len() % SECTOR_BYTES;
-    (rest != 0 && rest != HASH_BYTES).then(|| {
-        format!("{} ends with {rest} bytes in place of a checksum of {HASH_BYTES}: {REPLACE}", path.display())
+    let rest = trailing_bytes(fs::metadata(path).ok()?.len());
+    (rest != 0 && rest != CHECKSUM_BYTES).then(|| {
+        format!(
+            "{} ends with {rest} bytes in place of a checksum of {CHECKSUM_BYTES}: {REPLACE}",
+            path.display()
+        )
     })
 }
 

@@ -7,7 +7,8 @@ use std::path::Path;
 use bolt::{Finding, ReadTx};
 use golang::quote::quote;
 use membership::Version;
-use mvcc::{Checksum, Record, RecordKey, Revision};
+use mvcc::{Checksum, Revision};
+use storage::snapshot::{self, Leaks, MalformedRecord};
 use storage::{Bucket, Item, STORAGE_VERSION};
 
 use crate::open::{Access, LockWait, OpenError, open};
@@ -33,25 +34,8 @@ pub enum StatusError {
     Open(OpenError),
     Database(bolt::Error),
     Damaged(Vec<Finding>),
-    Record(RecordError),
+    Record(MalformedRecord),
     Version(String),
-}
-
-/// A malformed entry in the bucket `key`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RecordError {
-    Key(Vec<u8>),
-    Value { key: Vec<u8> },
-}
-
-impl fmt::Display for RecordError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("error during bucket key iteration, name: \"key\" err: ")?;
-        match self {
-            RecordError::Key(key) => write!(f, "cannot parse revision key: {}", quote(key)),
-            RecordError::Value { key } => write!(f, "cannot unmarshal value, key: {}", quote(key)),
-        }
-    }
 }
 
 impl fmt::Display for StatusError {
@@ -60,7 +44,7 @@ impl fmt::Display for StatusError {
             StatusError::Open(error) => error.fmt(f),
             StatusError::Database(error) => error.fmt(f),
             StatusError::Damaged(findings) => write_findings(f, findings),
-            StatusError::Record(error) => error.fmt(f),
+            StatusError::Record(record) => write_malformed(f, record),
             StatusError::Version(text) => {
                 write!(f, "{} is not a valid storage version", quote(text.as_bytes()))
             }
@@ -85,23 +69,21 @@ pub fn write_findings(f: &mut fmt::Formatter<'_>, findings: &[Finding]) -> fmt::
     if findings.len() > FINDINGS_SHOWN { write!(f, "\n…") } else { Ok(()) }
 }
 
-/// Decodes an entry of the bucket `key`.
-pub fn record<'v>(key: &[u8], value: &'v [u8]) -> Result<(RecordKey, Record<'v>), RecordError> {
-    let record_key = RecordKey::from_bytes(key).ok_or_else(|| RecordError::Key(key.to_vec()))?;
-    let record = Record::parse(value).map_err(|_| RecordError::Value { key: key.to_vec() })?;
-    Ok((record_key, record))
+pub fn write_malformed(f: &mut fmt::Formatter<'_>, record: &MalformedRecord) -> fmt::Result {
+    f.write_str("error during bucket key iteration, name: \"key\" err: ")?;
+    match record {
+        MalformedRecord::Key(key) => write!(f, "cannot parse revision key: {}", quote(key)),
+        MalformedRecord::Value { key } => write!(f, "cannot unmarshal value, key: {}", quote(key)),
+    }
 }
 
 /// Checks the file's structure, then hashes and counts its contents. Never modifies the file.
 pub fn status(file: &Path, wait: LockWait) -> Result<Status, StatusError> {
     let db = open(file, Access::Read, wait, None).map_err(StatusError::Open)?;
     let tx = db.begin_read();
-    let findings = {
+    {
         let _progress = Progress::of("checking the snapshot file", 0);
-        bolt::check(&tx)
-    };
-    if !findings.is_empty() {
-        return Err(StatusError::Damaged(findings));
+        snapshot::verify_pages(&tx, Leaks::Refused).map_err(StatusError::Damaged)?;
     }
     let _progress = Progress::of("hashing the snapshot file", 0);
     let version = match storage::meta(&tx, STORAGE_VERSION)?.map(String::from_utf8_lossy) {
@@ -124,7 +106,7 @@ fn read_all(tx: &ReadTx, status: &mut Status) -> Result<(), StatusError> {
                 checksum.write(key);
                 checksum.write(value);
                 if bucket == Bucket::Key.name() {
-                    let (at, record) = record(key, value).map_err(StatusError::Record)?;
+                    let (at, record) = snapshot::decode_record(key, value).map_err(StatusError::Record)?;
                     status.revision = at.revision.main;
                     match at.tombstone {
                         true => live.remove(record.key),

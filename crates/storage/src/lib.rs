@@ -1,14 +1,20 @@
 //! The contents of a member's files: the buckets of the database file, `.snap` files with their v2 store, and
-//! the first log entries. Both the server and the offline tools use this crate.
+//! the first log entries. The server and the offline tools share this crate, and with it one way to replace the
+//! database file and one verifier of snapshots.
 //!
 //! The crate is a core: no waiting, no threads, no clock. It accesses files through the `disk` traits.
 
+mod database_file;
 mod first_log;
 mod schema;
 mod snap_file;
+pub mod snapshot;
 mod source;
 pub mod v2_store;
 
+pub use database_file::{
+    DEFRAG_COPY_NAME, ReplaceError, purge_received_snapshots, received_snapshot, replace_database,
+};
 pub use first_log::first_entries;
 pub use schema::{
     Applied, Bucket, Buckets, CONF_STATE, CONSISTENT_INDEX, FINISHED_COMPACT, Item, NOT_HASHED,

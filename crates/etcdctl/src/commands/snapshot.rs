@@ -20,9 +20,6 @@ use crate::connection::Session;
 use crate::log;
 use crate::wait;
 
-/// The size of the SHA-256 checksum that follows the last page.
-const CHECKSUM_SIZE: u64 = 32;
-
 /// File names that stand for stdout.
 const STDOUT: [&[u8]; 2] = [b"-", b"/dev/stdout"];
 
@@ -160,7 +157,7 @@ async fn fetch(client: &Client, mut file: File) -> Result<String, String> {
         size += piece.blob.len() as u64;
     }
     file.flush().await.map_err(|error| failed(system_error::reason(&error)))?;
-    if size % 512 != CHECKSUM_SIZE {
+    if !storage::snapshot::has_checksum(size) {
         return Err(format!("sha256 checksum not found [bytes: {size}]"));
     }
     sync(&file)

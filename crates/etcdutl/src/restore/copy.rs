@@ -4,17 +4,10 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use disk::{Disk, OpenMode};
-use sha2::{Digest, Sha256};
+use storage::snapshot::{self, Checksum};
 
 use super::{Hash, Restore, RestoreError};
 use crate::progress::Progress;
-
-/// The size of the SHA-256 checksum that follows a snapshot's last page.
-pub(crate) const HASH_BYTES: u64 = 32;
-/// Page sizes are multiples of this, so a remainder of `HASH_BYTES` indicates a checksum. Source: etcd
-/// `hasChecksum`.
-pub(crate) const SECTOR_BYTES: u64 = 512;
-const CHUNK_BYTES: usize = 1 << 20;
 
 /// Copies the database of a snapshot file to `target`.
 pub(super) fn from_file(disk: &dyn Disk, restore: &Restore, target: &Path) -> Result<(), RestoreError> {
@@ -22,7 +15,7 @@ pub(super) fn from_file(disk: &dyn Disk, restore: &Restore, target: &Path) -> Re
     let size = source.len().map_err(failed("stat", restore))?;
     // Read one byte first, so that a directory gives a read error regardless of its size.
     source.read_at(&mut [0], 0).map_err(failed("read", restore))?;
-    if !has_hash(size) && restore.hash == Hash::Required {
+    if !snapshot::has_checksum(size) && restore.hash == Hash::Required {
         return Err(RestoreError::HashMissing);
     }
     copy(disk, target, restore.hash, size, |buffer, at| {
@@ -59,38 +52,23 @@ fn copy(
     target: &Path,
     hash: Hash,
     total_bytes: u64,
-    mut read: impl FnMut(&mut [u8], u64) -> Result<usize, RestoreError>,
+    read: impl FnMut(&mut [u8], u64) -> Result<usize, RestoreError>,
 ) -> Result<(), RestoreError> {
     let copy = disk.open(target, OpenMode::CreateNew).map_err(RestoreError::io("open", target))?;
     let progress = Progress::of("copying the snapshot", total_bytes);
-    let mut sha = Sha256::new();
-    let mut buffer = vec![0; CHUNK_BYTES];
-    // An incomplete sector is held at the start of the buffer, because it may be the hash.
-    let (mut written, mut held) = (0, 0);
-    while let count @ 1.. = read(&mut buffer[held..], written + held as u64)? {
-        let filled = held + count;
-        held = filled % SECTOR_BYTES as usize;
-        let sectors = &buffer[..filled - held];
-        sha.update(sectors);
-        copy.write_at(sectors, written).map_err(RestoreError::io("write", target))?;
-        written += sectors.len() as u64;
-        buffer.copy_within(filled - held..filled, 0);
-        progress.set(written);
-    }
-    let (rest, got) = (buffer[..held].to_vec(), sha.finalize().to_vec());
-    match (has_hash(written + held as u64), hash) {
-        (true, Hash::Required) if rest != got => {
-            return Err(RestoreError::HashMismatch { expected: rest, got });
+    let write = |bytes: &[u8], at| {
+        copy.write_at(bytes, at).map_err(RestoreError::io("write", target))?;
+        progress.set(at + bytes.len() as u64);
+        Ok(())
+    };
+    match (snapshot::read_database(read, write)?, hash) {
+        (Checksum::Matches, _) | (_, Hash::Ignored) => {}
+        (Checksum::Differs { expected, got }, Hash::Required) => {
+            return Err(RestoreError::HashMismatch { expected, got });
         }
-        (true, Hash::Required | Hash::Ignored) => {}
-        (false, Hash::Required) => return Err(RestoreError::HashMissing),
-        (false, Hash::Ignored) => copy.write_at(&rest, written).map_err(RestoreError::io("write", target))?,
+        (Checksum::Missing, Hash::Required) => return Err(RestoreError::HashMissing),
     }
     copy.sync_data().map_err(RestoreError::io("fsync", target))
-}
-
-fn has_hash(size_bytes: u64) -> bool {
-    size_bytes % SECTOR_BYTES == HASH_BYTES
 }
 
 fn failed(call: &'static str, restore: &Restore) -> impl FnOnce(io::Error) -> RestoreError {

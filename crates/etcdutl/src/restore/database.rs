@@ -5,16 +5,15 @@
 
 use std::path::Path;
 
-use bolt::{Db, Finding, Layout, Options, ReadTx};
+use bolt::{Db, Layout, Options, ReadTx};
 use disk::{Disk, OpenMode};
 use membership::{Cluster, ClusterId, Member, MemberChange};
 use mvcc::{Record, Revision, RevisionPair, compact_revision_to_bytes};
-use storage::{Applied, Bucket, Buckets, CONSISTENT_INDEX, SCHEDULED_COMPACT, TERM, Write};
+use storage::{Applied, Bucket, Buckets, CONSISTENT_INDEX, SCHEDULED_COMPACT, TERM, Write, snapshot};
 
 use super::{Contents, Restore, RestoreError, RevisionBump};
 use crate::log::{self, Level, Value};
 use crate::progress::Progress;
-use crate::status;
 
 const CALLER: &str = "restore/database.rs";
 
@@ -41,7 +40,7 @@ pub(super) fn rewrite_for_cluster(
         asked => Options { reserve_bytes: asked.max(size.saturating_add(HEADROOM_BYTES)), ..defaults },
     };
     let db = Db::open(file, options)?;
-    let (latest, contents) = survey(&check(&db)?)?;
+    let (latest, contents) = survey(&db.begin_read())?;
 
     let mut tx = db.begin_write()?;
     log::line(Level::Info, CALLER, "Trimming membership information from the backend...", &[]);
@@ -75,28 +74,12 @@ pub(super) fn rewrite_for_cluster(
     Ok(contents)
 }
 
-/// Checks for damage that predates the snapshot, which the checksum cannot detect. Leaked pages are
-/// tolerated.
-fn check(db: &Db) -> Result<ReadTx, RestoreError> {
-    let _progress = Progress::of("checking the snapshot", 0);
-    let tx = db.begin_read();
-    let findings: Vec<Finding> = bolt::check(&tx).into_iter().filter(|finding| !finding.is_leak()).collect();
-    if findings.is_empty() { Ok(tx) } else { Err(RestoreError::Damaged(findings)) }
-}
-
-/// Returns the store's current revision and contents. Decodes every record, so that a malformed one fails the
-/// restore instead of the member's start.
+/// Verifies the database, so that damage fails the restore instead of the member's start. Returns the store's
+/// revision and contents.
 fn survey(tx: &ReadTx) -> Result<(Revision, Contents), RestoreError> {
-    let Some(keys) = tx.bucket(Bucket::Key.name())? else { return Err(RestoreError::NoKeys) };
+    let _progress = Progress::of("checking the snapshot", 0);
     let mut is_kubernetes = false;
-    let compactions = storage::compactions(tx)?;
-    let mut latest = compactions.scheduled.max(compactions.finished).unwrap_or_default();
-    let mut scan = keys.scan(b"")?;
-    while let Some(pair) = scan.next_entry()? {
-        let (key, record) = status::record(pair.key(), pair.value()).map_err(RestoreError::Record)?;
-        latest = latest.max(key.revision.main);
-        is_kubernetes = is_kubernetes || is_from_kubernetes(&record);
-    }
+    let latest = snapshot::verify(tx, |record| is_kubernetes = is_kubernetes || is_from_kubernetes(record))?;
     let members = storage::pairs(tx, Bucket::Members)?.len();
     let has_alarm = !storage::pairs(tx, Bucket::Alarm)?.is_empty();
     Ok((latest, Contents { members, has_alarm, is_kubernetes }))

@@ -8,8 +8,9 @@ use bolt::Finding;
 use golang::quote::quote;
 use golang::system_error;
 use membership::InitialClusterError;
+use storage::snapshot::{MalformedRecord, VerifyError};
 
-use crate::status::{RecordError, write_findings};
+use crate::status::{write_findings, write_malformed};
 
 #[derive(Debug)]
 pub enum RestoreError {
@@ -38,7 +39,7 @@ pub enum RestoreError {
     Damaged(Vec<Finding>),
     /// The database has no `key` bucket, so it is not etcd's.
     NoKeys,
-    Record(RecordError),
+    Record(MalformedRecord),
     /// The bumped revision would reach or exceed the maximum.
     BumpTooLarge {
         latest: i64,
@@ -62,6 +63,17 @@ impl RestoreError {
 impl From<bolt::Error> for RestoreError {
     fn from(error: bolt::Error) -> RestoreError {
         RestoreError::Database(error)
+    }
+}
+
+impl From<VerifyError> for RestoreError {
+    fn from(error: VerifyError) -> RestoreError {
+        match error {
+            VerifyError::Database(error) => RestoreError::Database(error),
+            VerifyError::Damaged(findings) => RestoreError::Damaged(findings),
+            VerifyError::NoKeys => RestoreError::NoKeys,
+            VerifyError::Record(record) => RestoreError::Record(record),
+        }
     }
 }
 
@@ -104,7 +116,10 @@ impl fmt::Display for RestoreError {
             RestoreError::Database(error) => write!(f, "snapshot: {error}"),
             RestoreError::Damaged(findings) => write_findings(f, findings),
             RestoreError::NoKeys => f.write_str("snapshot: not an etcd database: it has no key bucket"),
-            RestoreError::Record(error) => write!(f, "snapshot: {error}"),
+            RestoreError::Record(record) => {
+                f.write_str("snapshot: ")?;
+                write_malformed(f, record)
+            }
             RestoreError::BumpTooLarge { latest, amount } => {
                 write!(f, "--bump-revision {amount} is too large: the snapshot is at revision {latest}")
             }

@@ -22,7 +22,6 @@ use membership::{ClusterId, initial_members, own_member};
 use raft::{Index, Term};
 use storage::Applied;
 
-pub(crate) use copy::{HASH_BYTES, SECTOR_BYTES};
 pub use error::RestoreError;
 
 use crate::log::{self, Level, Value};

@@ -1,11 +1,13 @@
 //! Opening the database file.
 
 use std::ops::ControlFlow;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bolt::Db;
 use disk::OpenMode;
+use storage::ReplaceError;
 
 use super::{Dir, Result, io};
 use crate::stages::backend;
@@ -80,6 +82,13 @@ impl Dir<'_> {
         Ok(db)
     }
 
+    /// Replaces the database file, which must be closed.
+    pub(super) fn replace_db_with(&self, replacement: &Path) -> Result<()> {
+        storage::replace_database(self.disk.as_ref(), replacement, &self.db_path)
+            .map_err(ReplaceError::into_io)
+            .map_err(io(format!("rename {}", replacement.display())))
+    }
+
     /// Defragments the file if its free space reaches `--bootstrap-defrag-threshold-megabytes`.
     fn defragment_when_sparse(&self, db: Db) -> Result<Db> {
         let threshold = self.config.bootstrap_defrag_threshold_megabytes;
@@ -104,10 +113,7 @@ impl Dir<'_> {
             return Ok(db);
         }
         drop(db);
-        self.disk
-            .rename(&copy, &self.db_path)
-            .and_then(|()| self.disk.sync_dir(&self.snap_dir))
-            .map_err(io(format!("rename {}", copy.display())))?;
+        self.replace_db_with(&copy)?;
         tracing::info!(free_megabytes, "finished defragmenting directory");
         self.try_open_db().map_err(|error| self.file_error(error))
     }

@@ -10,7 +10,7 @@ use raft::{ConfChange, ConfChangeV2, Entry, EntryId, HardState, Index, Term};
 use wal::{Recovery, SnapshotRecord, Wal};
 
 use super::database::FileAge;
-use super::{BootError, Booted, Dir, LogState, Result, io, old_members};
+use super::{BootError, Booted, Dir, LogState, Result, old_members};
 use crate::stages::backend::restore;
 
 /// The term of a snapshot written by `etcdutl snapshot restore`. In other logs this term only adds the first
@@ -116,7 +116,7 @@ impl Dir<'_> {
     }
 
     fn received(&self, snapshot: Index) -> PathBuf {
-        self.snap_dir.join(format!("{:016x}.snap.db", snapshot.0))
+        storage::received_snapshot(&self.snap_dir, snapshot)
     }
 
     /// Implements `--force-new-cluster`: drops uncommitted entries, and appends committed ones that remove
@@ -203,10 +203,7 @@ impl Dir<'_> {
         }
         tracing::info!(path = %received.display(), "taking over a received snapshot file");
         drop(db);
-        self.disk
-            .rename(&received, &self.db_path)
-            .and_then(|()| self.disk.sync_dir(&self.snap_dir))
-            .map_err(io(format!("rename {}", received.display())))?;
+        self.replace_db_with(&received)?;
         self.open_db(FileAge::Old)
     }
 

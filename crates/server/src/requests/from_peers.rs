@@ -177,7 +177,7 @@ impl SnapshotWriter {
         index: Index,
         metrics: &DiskMetrics,
     ) -> io::Result<SnapshotWriter> {
-        let path = dir.join(format!("{:016x}.snap.db", index.0));
+        let path = storage::received_snapshot(&dir, index);
         // Two members may send the same snapshot, so each transfer has a file of its own.
         let unfinished = (0..)
             .map(|attempt| dir.join(format!("tmp{:016x}-{attempt}", index.0)))

@@ -16,18 +16,16 @@ use bolt::{Db, Options};
 use disk::Disk;
 use golang::number::human_bytes;
 use mvcc::Revision;
+use storage::{DEFRAG_COPY_NAME, ReplaceError};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::copy::Copy;
-use super::open::{options, warn_of_small_mapping};
+use super::open::options;
 use super::{BackendStage, Mode};
 use crate::error::Error;
 use crate::stages::low_priority;
 use crate::state::inputs::DefragReply;
 use crate::state::shared::Shared;
-
-/// File name of the copy until it replaces the database file.
-const COPY_NAME: &str = "db.tmp.defrag";
 
 /// The copier stops after a pass of at most this size. The backend thread can copy the remainder quickly.
 const NEAR_BYTES: u64 = 1 << 20;
@@ -161,7 +159,7 @@ impl BackendStage {
     }
 
     fn start_defrag(&mut self, replies: Vec<DefragReply>, wanted: Option<oneshot::Receiver<()>>) {
-        let copy = self.path.with_file_name(COPY_NAME);
+        let copy = self.path.with_file_name(DEFRAG_COPY_NAME);
         let cancel = Arc::new(AtomicBool::new(false));
         let copier = Copier {
             db: self.db.clone(),
@@ -229,14 +227,23 @@ impl BackendStage {
             self.disk.remove_file(&path).ok();
             return Ok(());
         }
-        let renamed = completed.and_then(|db| {
-            let renamed = self.disk.rename(&path, &self.path);
-            renamed.map(|()| db).map_err(|error| io_error("rename the copy", error))
-        });
+        let replaced = match completed {
+            Ok(db) => match storage::replace_database(self.disk.as_ref(), &path, &self.path) {
+                Ok(()) => Ok(db),
+                Err(ReplaceError::Rename(error)) => Err(io_error("rename the copy", error)),
+                // Neither file may be written to now, so the member stops.
+                Err(ReplaceError::SyncDir(error)) => {
+                    self.publish_defrag_state();
+                    return Err(io_error("sync the snap directory", error));
+                }
+            },
+            Err(error) => Err(error),
+        };
         self.publish_defrag_state();
-        match renamed {
+        match replaced {
             Ok(db) => {
-                self.switch_to_copy(db)?;
+                self.switch_to(db);
+                self.rebase_views()?;
                 self.note_defragmented(started.elapsed(), size_before, in_use_before);
                 answer(replies, &Ok(()));
             }
@@ -253,18 +260,6 @@ impl BackendStage {
             }
         }
         Ok(())
-    }
-
-    /// Switches to the renamed copy. Any error stops the member, because a power cut can bring back the old
-    /// file until the directory is synced.
-    fn switch_to_copy(&mut self, db: Db) -> bolt::Result<()> {
-        if let Some(dir) = self.path.parent() {
-            self.disk.sync_dir(dir).map_err(|error| io_error("sync the snap directory", error))?;
-        }
-        warn_of_small_mapping(&db, &self.shared.config);
-        self.shared.file.pins.note_replaced(self.db.stats().size_bytes());
-        self.db = db;
-        self.rebase_views()
     }
 
     fn note_defragmented(&self, took: Duration, size_before: i64, in_use_before: i64) {

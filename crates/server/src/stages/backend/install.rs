@@ -1,21 +1,16 @@
 //! Sends the database file to a follower as a snapshot, and installs one received from the leader.
 
-use std::path::{Path, PathBuf};
-
 use bolt::Db;
 use crossbeam_channel::Sender;
 use disk::OpenMode;
 use golang::number::human_bytes;
 use raft::{Index, Message, Snapshot, SnapshotMetadata, SnapshotStatus};
-use storage::{applied, make_buckets, v2_store};
+use storage::{ReplaceError, applied, make_buckets, v2_store};
 
-use super::{BackendStage, Mode, options, warn_of_small_mapping};
+use super::{BackendStage, Mode, options};
 use crate::stages::backend::restore;
 use crate::stages::low_priority::{self, Throttle};
 use crate::state::inputs::{Installed, RaftInput};
-
-/// A received file is named by its index, followed by this suffix.
-const SUFFIX: &str = ".snap.db";
 
 impl BackendStage {
     /// Sends the database file with a `Snap` message. The metadata comes from the file, which may be newer
@@ -64,9 +59,7 @@ impl BackendStage {
         self.mode = Mode::Installing { deferred: Vec::new() };
         match self.replace_file(index) {
             Ok(db) => {
-                warn_of_small_mapping(&db, &self.shared.config);
-                self.shared.file.pins.note_replaced(self.db.stats().size_bytes());
-                self.db = db;
+                self.switch_to(db);
                 self.note_sizes();
                 self.read_installed(done);
             }
@@ -100,7 +93,8 @@ impl BackendStage {
     }
 
     fn replace_file(&mut self, index: Index) -> Result<Db, String> {
-        let received = self.path.with_file_name(format!("{:016x}{SUFFIX}", index.0));
+        let dir = disk::parent_of(&self.path);
+        let received = storage::received_snapshot(dir, index);
         let failed =
             |action: &str, error: &dyn std::fmt::Display| format!("{action} {}: {error}", received.display());
         let exists = self.disk.exists(&received).map_err(|error| failed("look for", &error))?;
@@ -114,29 +108,15 @@ impl BackendStage {
         let db = Db::open(file, options(&self.shared.config)).map_err(|error| failed("open", &error))?;
         storage::verify_without_keys(&db.begin_read()).map_err(|error| failed("check", &error))?;
         make_buckets(&db).map_err(|error| failed("complete", &error))?;
-        self.disk.rename(&received, &self.path).map_err(|error| failed("rename", &error))?;
-        let dir = self.snap_dir();
-        self.disk.sync_dir(&dir).map_err(|error| failed("sync the directory of", &error))?;
-        if let Err(error) = self.remove_older_received(&dir, index) {
+        storage::replace_database(self.disk.as_ref(), &received, &self.path).map_err(
+            |error| match error {
+                ReplaceError::Rename(error) => failed("rename", &error),
+                ReplaceError::SyncDir(error) => failed("sync the directory of", &error),
+            },
+        )?;
+        if let Err(error) = storage::purge_received_snapshots(self.disk.as_ref(), dir, index) {
             tracing::warn!(%error, "failed to remove older received snapshots");
         }
         Ok(db)
-    }
-
-    fn snap_dir(&self) -> PathBuf {
-        self.path.parent().unwrap_or(Path::new(".")).to_path_buf()
-    }
-
-    /// Deletes received snapshots up to `index`. A restart only needs one that is newer than the database
-    /// file.
-    pub(super) fn remove_older_received(&self, dir: &Path, index: Index) -> std::io::Result<()> {
-        for name in self.disk.list(dir)? {
-            let text = name.to_string_lossy();
-            let at = text.strip_suffix(SUFFIX).and_then(|at| u64::from_str_radix(at, 16).ok());
-            if at.is_some_and(|at| Index(at) <= index) {
-                self.disk.remove_file(&dir.join(&name))?;
-            }
-        }
-        Ok(())
     }
 }

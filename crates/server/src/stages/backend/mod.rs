@@ -410,6 +410,13 @@ impl BackendStage {
         Ok(())
     }
 
+    /// Continues with `db`, which has replaced the database file. Open readers keep the old file.
+    fn switch_to(&mut self, db: Db) {
+        warn_of_small_mapping(&db, &self.shared.config);
+        self.shared.file.pins.note_replaced(self.db.stats().size_bytes());
+        self.db = db;
+    }
+
     /// Points the views at the latest commit of the database file.
     fn rebase_views(&mut self) -> bolt::Result<()> {
         let source = FileSource::new(self.db.begin_read())?;
@@ -481,7 +488,7 @@ impl BackendStage {
         snap_file::save(self.disk.as_ref(), dir, applied, conf_state, v2_store, metrics)?;
         purge_snap_files(self.disk.as_ref(), dir, self.shared.config.max_snapshots)?;
         // The database file now covers these snapshots, so no restart needs them.
-        self.remove_older_received(dir, applied.index)?;
+        storage::purge_received_snapshots(self.disk.as_ref(), dir, applied.index)?;
         metrics.snap_save_total.observe(started.elapsed().as_secs_f64());
         Ok(())
     }

@@ -2,23 +2,17 @@
 
 use std::error::Error;
 use std::fs::File;
-use std::io::Read;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use bolt::{Db, Layout, Options, ReadTx};
+use bolt::{Db, Layout, Options};
 use disk::{Disk, OpenMode, RealDisk};
 use golang::system_error;
-use mvcc::{Record, RecordKey};
-use sha2::{Digest, Sha256};
 use storage::Bucket;
+use storage::snapshot::{self, Checksum, VerifyError};
 
 use super::cluster::Cluster;
 use super::report::{Check, Report, size};
-
-/// A snapshot consists of whole sectors, followed by their SHA-256.
-const SECTOR_BYTES: u64 = 512;
-const HASH_BYTES: usize = 32;
-const CHUNK_BYTES: u64 = 1 << 20;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -50,11 +44,9 @@ fn verify(file: &Path, cluster: Option<&Cluster>) -> Result<String> {
     let options = Options { read_only: true, layout: Layout::Flat, ..Options::default() };
     let db = Db::open(RealDisk.open(file, OpenMode::ReadOnly)?, options)?;
     let tx = db.begin_read();
-    // A restore tolerates leaked pages.
-    if bolt::check(&tx).iter().any(|finding| !finding.is_leak()) {
-        return Err("its pages are damaged".into());
-    }
-    let summary = format!("{}, revision {}", size(tx.size()), verify_records(&tx)?);
+    let revision = snapshot::verify(&tx, |_| {}).map_err(describe)?;
+    // An empty store is at revision 1.
+    let summary = format!("{}, revision {}", size(tx.size()), revision.to_wire().max(1));
     let Some((cluster, current)) = cluster.zip(cluster.and_then(Cluster::revision)) else {
         return Ok(summary);
     };
@@ -74,30 +66,24 @@ fn verify_checksum(path: &Path) -> Result<()> {
     if !metadata.is_file() {
         return Err("it is not a regular file".into());
     }
-    if metadata.len() % SECTOR_BYTES != HASH_BYTES as u64 {
-        return Err("it has no checksum, so it is cut off, compressed or not a snapshot".into());
+    let checksum = if snapshot::has_checksum(metadata.len()) {
+        let file = File::open(path)?;
+        snapshot::read_database(|buffer, at| file.read_at(buffer, at), |_, _| Ok(()))?
+    } else {
+        Checksum::Missing
+    };
+    match checksum {
+        Checksum::Matches => Ok(()),
+        Checksum::Differs { .. } => Err("its checksum does not match".into()),
+        Checksum::Missing => Err("it has no checksum, so it is cut off, compressed or not a snapshot".into()),
     }
-    let mut pages = File::open(path)?.take(metadata.len() - HASH_BYTES as u64);
-    let (mut sha, mut chunk) = (Sha256::new(), Vec::new());
-    while pages.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)? > 0 {
-        sha.update(&chunk);
-        chunk.clear();
-    }
-    let mut expected = [0; HASH_BYTES];
-    pages.into_inner().read_exact(&mut expected)?;
-    if sha.finalize()[..] == expected { Ok(()) } else { Err("its checksum does not match".into()) }
 }
 
-/// Decodes every record, and returns the store's revision.
-fn verify_records(tx: &ReadTx) -> Result<i64> {
-    let compactions = storage::compactions(tx)?;
-    let mut latest = compactions.scheduled.max(compactions.finished).unwrap_or_default();
-    let keys = tx.bucket(Bucket::Key.name())?.ok_or("it is not a database of etcd")?;
-    let mut scan = keys.scan(b"")?;
-    while let Some(pair) = scan.next_entry()? {
-        let key = RecordKey::from_bytes(pair.key()).filter(|_| Record::parse(pair.value()).is_ok());
-        latest = latest.max(key.ok_or("a record is malformed")?.revision.main);
+fn describe(error: VerifyError) -> Box<dyn Error> {
+    match error {
+        VerifyError::Database(error) => error.into(),
+        VerifyError::Damaged(_) => "its pages are damaged".into(),
+        VerifyError::NoKeys => "it is not a database of etcd".into(),
+        VerifyError::Record(_) => "a record is malformed".into(),
     }
-    // An empty store is at revision 1.
-    Ok(latest.to_wire().max(1))
 }
