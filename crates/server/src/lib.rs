@@ -1,15 +1,17 @@
 //! One member of a cluster. [`Member`] starts and stops it, and [`Server`] takes its requests.
 //!
-//! The crate has five layers. Each imports only the layers below it, which `cargo xtask tidy` checks.
+//! The crate has six layers. Each imports only the layers below it, which `cargo xtask tidy` checks.
 //!
 //! | layer | role |
 //! |---|---|
 //! | `boot` | reads the data directory and assembles the member |
-//! | `tasks` | work beside requests: lease expiry, automatic compaction, corruption checks, versions |
+//! | `tasks` | work beside requests: lease expiry, automatic compaction, corruption checks, versions, usage |
 //! | `requests` | the methods of [`Server`] |
 //! | `stages` | the pipeline: raft, log, apply, backend, watch history |
 //! | `state` | the data and queues that all of them share |
+//! | `background` | low-priority threads, their pauses and their stop |
 
+mod background;
 mod boot;
 mod config;
 mod error;
@@ -19,6 +21,7 @@ mod stages;
 mod state;
 mod tasks;
 
+pub use background::{low_priority, offload};
 pub use boot::BootError;
 pub use boot::member::{Member, Stage, Stages};
 pub use config::{AutoCompaction, ClusterState, Config, DEFAULT_QUOTA_BYTES, Maintenance};
@@ -34,18 +37,17 @@ pub use requests::members::JoinAs;
 pub use requests::reads::ReadMode;
 pub use requests::server::Server;
 pub use space::Activity;
-pub use stages::low_priority;
 pub use state::answers::HashKvAnswer;
 pub use state::clock::Clock;
 pub use state::conditions::{Condition, ConditionKind, Conditions, FailuresExplained};
 pub use state::environment::Environment;
 pub use state::failure::{Failure, FailureKind};
-pub use state::image::{HashAnswer, SnapshotReader};
+pub use state::file_hash::FileHash;
 pub use state::metrics::Metrics;
-pub use state::offload;
 pub use state::pins::{FilePin, FilePins};
 pub use state::process_metrics::ProcessMetrics;
 pub use state::progress::{FileProgress, RaftProgress};
 pub use state::shared::StopReason;
 pub use state::size::size;
+pub use state::snapshot_reader::SnapshotReader;
 pub use state::tokens::TokenKind;

@@ -17,7 +17,7 @@ use raft::Message;
 use space::Activity;
 
 use crate::state::answers::HashKvAnswer;
-use crate::state::image::SnapshotReader;
+use crate::state::snapshot_reader::SnapshotReader;
 
 /// The pending response to a request to another member.
 pub type Asked<T> = Pin<Box<dyn Future<Output = Result<T, AskError>> + Send>>;
@@ -35,9 +35,9 @@ pub trait Network: Send + Sync + 'static {
         true
     }
 
-    /// Sends a `Snap` message with its database image. The result must be passed to
-    /// `Server::report_snapshot`. Dropping the image ends its read transaction.
-    fn send_snapshot(&self, message: Message, image: SnapshotReader);
+    /// Sends a `Snap` message with a snapshot of the database file. The result must be passed to
+    /// `Server::report_snapshot`. Dropping the reader ends its read transaction.
+    fn send_snapshot(&self, message: Message, reader: SnapshotReader);
 
     /// Adds a peer and connects to it, or updates the URLs of a known peer.
     fn set_peer(&self, id: MemberId, peer_urls: &[String]);

@@ -94,7 +94,7 @@ impl Slot {
         let (server, mut stages) = assembled?;
         wires.join(&self.url, &server);
         stages.begin();
-        let mut tasks = server.start_tasks(runtime);
+        let mut tasks = stages.start_tasks(runtime);
         let publishing = server.clone();
         tasks.spawn_on(async move { publishing.become_ready().await }, runtime);
         let observer = observe(&server);
@@ -135,6 +135,11 @@ impl Process {
     /// Runs one turn of a stage. Returns `false` if the stage has stopped.
     pub fn turn(&mut self, stage: Stage) -> bool {
         self.stages.turn(stage)
+    }
+
+    /// Runs the background workers that are due.
+    pub fn turn_workers(&mut self) {
+        self.stages.turn_workers();
     }
 
     /// Returns the watch events since the last call, in batches of whole revisions.

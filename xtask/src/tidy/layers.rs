@@ -3,10 +3,10 @@
 const SOURCE: &str = "crates/server/src/";
 
 /// Lowest first. A layer may import itself and the layers before it.
-const LAYERS: [&str; 5] = ["state", "stages", "requests", "tasks", "boot"];
+const LAYERS: [&str; 6] = ["background", "state", "stages", "requests", "tasks", "boot"];
 
-/// Top-level modules that count as part of the lowest layer.
-const BASE: [&str; 3] = ["config", "error", "network"];
+/// Top-level modules, each with the layer that it counts as part of.
+const LOOSE: [(&str, &str); 3] = [("error", "background"), ("config", "state"), ("network", "state")];
 
 /// Returns the forbidden imports of one file. `path` is relative to the root of the repository.
 pub fn faults(path: &str, source: &str) -> Vec<String> {
@@ -31,7 +31,8 @@ pub fn faults(path: &str, source: &str) -> Vec<String> {
 }
 
 fn rank(module: &str) -> Option<usize> {
-    if BASE.contains(&module) { Some(0) } else { LAYERS.iter().position(|layer| *layer == module) }
+    let own = LOOSE.iter().find(|(loose, _)| *loose == module).map_or(module, |(_, layer)| *layer);
+    LAYERS.iter().position(|layer| *layer == own)
 }
 
 fn first_name(path: &str) -> &str {
@@ -57,6 +58,7 @@ mod tests {
         ] {
             assert_eq!(count(upward), 1, "{upward}");
         }
+        assert_eq!(faults("crates/server/src/background/job.rs", "use crate::state::clock;").len(), 1);
         assert_eq!(faults("crates/server/src/stray.rs", "").len(), 1);
     }
 }

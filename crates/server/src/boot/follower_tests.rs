@@ -87,7 +87,7 @@ impl Follower {
         for _ in 0..3 {
             assert!(Stage::ALL.into_iter().all(|stage| self.stages.turn(stage)));
         }
-        assert_eq!(self.server.shared.raft.applied(), last.next());
+        assert_eq!(self.stages.shared.consensus.raft.applied(), last.next());
     }
 
     fn receive_from_leader(&mut self, message: Message) {
@@ -96,7 +96,7 @@ impl Follower {
     }
 
     fn step(&mut self, input: RaftInput) {
-        self.server.shared.to_raft.enqueue(input).expect("it runs");
+        self.stages.shared.consensus.to_raft.enqueue(input).expect("it runs");
         assert!(self.stages.turn(Stage::Raft));
     }
 }

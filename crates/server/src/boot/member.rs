@@ -12,9 +12,10 @@ use parking_lot::Mutex;
 use proto::version::RELEASE;
 use raft::Index;
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::background::{Background, InlineWorkers, WorkerThreads};
 use crate::boot::{BootError, Booted};
 use crate::config::Config;
 use crate::requests::server::Server;
@@ -22,11 +23,10 @@ use crate::stages::apply::ApplyStage;
 use crate::stages::backend::{BackendStage, Queues};
 use crate::stages::log::LogStage;
 use crate::stages::raft::RaftStage;
-use crate::stages::usage::UsageThread;
 use crate::stages::watch_history::WatchHistoryStage;
 use crate::state::conditions::Conditions;
 use crate::state::environment::Environment;
-use crate::state::inlet::{Inlet, TakesTurns};
+use crate::state::inlet::{Flow, Inlet, TakesTurns};
 use crate::state::inputs::{ApplyInput, BackendInput, Batch, LogInput, RaftInput, WatchHistoryInput};
 use crate::state::lessor::SharedLessor;
 use crate::state::metrics::Metrics;
@@ -34,12 +34,13 @@ use crate::state::passwords::Passwords;
 use crate::state::progress::{FileProgress, RaftProgress};
 use crate::state::read_waiters::{ApplyWaiters, ReadQueue};
 use crate::state::request_id::RequestIds;
-use crate::state::shared::{Flow, Shared, StopReason};
+use crate::state::shared::{Accounts, Consensus, Files, InFlight, Local, Shared, StopReason, Store};
 use crate::state::slow_syncs::SlowSyncs;
 use crate::state::space::Space;
 use crate::state::tokens::Tokens;
 use crate::state::usage::Usage;
 use crate::state::waiters::Waiters;
+use crate::tasks;
 
 /// Capacity of the batch queue from apply to backend. If it is full, the apply stage blocks and proposals
 /// back up. The slots are allocated up front and take about 2 MiB.
@@ -48,16 +49,19 @@ const BATCH_QUEUE: usize = 8_192;
 /// A member and its threads. Dropping it without [`Member::stop`] leaves the directory as a crash would.
 pub struct Member {
     pub server: Server,
+    shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
     to_log: Inlet<LogInput>,
     to_apply: Inlet<ApplyInput>,
     to_watch_history: Sender<WatchHistoryInput>,
     tasks: JoinSet<()>,
-    usage: Option<UsageThread>,
+    workers: WorkerThreads,
 }
 
-/// The stages of a member without threads. The simulator runs their turns in an order of its choice.
+/// The stages and workers of a member without threads. The simulator runs their turns in an order of its choice.
 pub struct Stages {
+    pub(super) shared: Arc<Shared>,
+    workers: InlineWorkers,
     pub(super) raft: RaftStage,
     log: LogStage,
     apply: ApplyStage,
@@ -83,11 +87,22 @@ impl Stage {
 }
 
 impl Stages {
-    /// Reads the data directory and assembles the member without starting it. Blocks for a time that grows
-    /// with the database file.
+    /// Reads the data directory and assembles a member that starts no thread: a background job runs within the
+    /// turn that starts it. Blocks for a time that grows with the database file.
     pub fn assemble(
         config: Config,
         environment: Environment,
+        runtime: &Handle,
+    ) -> Result<(Server, Stages), BootError> {
+        let (server, mut stages) = Stages::assemble_with(config, environment, Background::Inline, runtime)?;
+        stages.workers = InlineWorkers::new(tasks::workers(&stages.shared));
+        Ok((server, stages))
+    }
+
+    fn assemble_with(
+        config: Config,
+        environment: Environment,
+        background: Background,
         runtime: &Handle,
     ) -> Result<(Server, Stages), BootError> {
         let mut booted = super::boot(&config, &environment, runtime)?;
@@ -99,10 +114,10 @@ impl Stages {
         let (batches_to_backend, batches) = bounded(BATCH_QUEUE);
         let (to_backend, backend_inputs) = unbounded();
         let (to_watch_history, watch_history_inputs) = bounded(1);
-        let disk = environment.disk.clone();
         let shared = share(
             config,
             environment,
+            background,
             &mut booted,
             Inlets {
                 to_raft: to_raft.clone(),
@@ -115,19 +130,21 @@ impl Stages {
         let Booted { db, db_path, wal, node, state, unfinished_compaction, start, .. } = booted;
         let queues = Queues { batches, inputs: backend_inputs, to_log: to_log.clone() };
         let stages = Stages {
-            backend: BackendStage::new(db, db_path, disk, shared.clone(), queues, unfinished_compaction),
-            log: LogStage::new(wal, shared.clone(), log_inputs, to_raft.clone(), to_apply.clone()),
+            shared: shared.clone(),
+            workers: InlineWorkers::default(),
+            backend: BackendStage::new(db, db_path, &shared, queues, unfinished_compaction),
+            log: LogStage::new(wal, &shared, log_inputs, to_raft.clone(), to_apply.clone()),
             apply: ApplyStage::new(state, shared.clone(), apply_inputs, to_raft, runtime.clone(), start),
-            raft: RaftStage::new(node, shared.clone(), raft_inputs, to_log.clone(), to_apply.clone()),
-            watch_history: WatchHistoryStage::new(shared.clone(), watch_history_inputs),
+            raft: RaftStage::new(node, &shared, raft_inputs, to_log.clone(), to_apply.clone()),
+            watch_history: WatchHistoryStage::new(&shared, watch_history_inputs),
             to_log,
             to_apply,
             to_watch_history,
         };
         log_start(&shared);
-        let server = Server::new(shared);
+        let server = Server::new(shared.clone());
         for member in server.cluster().members() {
-            server.shared.note_peer(member);
+            shared.local.note_peer(member);
         }
         Ok((server, stages))
     }
@@ -135,6 +152,16 @@ impl Stages {
     /// Initialises the stages. Call this before the first turn.
     pub fn begin(&mut self) {
         self.raft.begin();
+    }
+
+    /// Spawns the member's tasks. Dropping the set aborts them.
+    pub fn start_tasks(&self, runtime: &Handle) -> JoinSet<()> {
+        tasks::spawn(&Server::new(self.shared.clone()), &self.shared, runtime)
+    }
+
+    /// Runs one turn of each background worker that is due by the member's clock.
+    pub fn turn_workers(&mut self) {
+        self.workers.turn(self.shared.local.clock.elapsed());
     }
 
     /// Runs one turn of `stage` without waiting for input. Returns `false` if the stage has stopped.
@@ -154,14 +181,25 @@ impl Member {
     /// Reads the data directory and starts the threads and tasks. Blocks for a time that grows with the
     /// database file. Await [`Member::ready`] before serving requests.
     pub fn start(config: Config, environment: Environment, runtime: &Handle) -> Result<Member, BootError> {
-        let (server, stages) = Stages::assemble(config, environment, runtime)?;
+        let (server, stages) = Stages::assemble_with(config, environment, Background::Threads, runtime)?;
         if server.config().initial_corrupt_check && server.raft().applied() > Index::ZERO {
-            runtime.block_on(server.check_initial_corruption()).map_err(BootError::Corrupt)?;
+            let check = tasks::corruption::check_at_start(&server, &stages.shared.local);
+            runtime.block_on(check).map_err(BootError::Corrupt)?;
         }
-        let Stages { mut raft, log, apply, backend, watch_history, to_log, to_apply, to_watch_history } =
-            stages;
+        let Stages {
+            shared,
+            mut raft,
+            log,
+            apply,
+            backend,
+            watch_history,
+            to_log,
+            to_apply,
+            to_watch_history,
+            ..
+        } = stages;
         let (raft_turns, log_turns, apply_turns) =
-            (server.shared.to_raft.clone(), to_log.clone(), to_apply.clone());
+            (shared.consensus.to_raft.clone(), to_log.clone(), to_apply.clone());
         let threads = vec![
             spawn("backend", move || backend.run())?,
             spawn("log", move || log_turns.run(log))?,
@@ -172,10 +210,13 @@ impl Member {
             })?,
             spawn("watch-history", move || watch_history.run())?,
         ];
-        let usage = UsageThread::start(server.shared.clone())
-            .map_err(|error| BootError::Io { action: "start thread usage".to_owned(), error })?;
-        let tasks = server.start_tasks(runtime);
-        Ok(Member { server, threads, to_log, to_apply, to_watch_history, tasks, usage: Some(usage) })
+        let mut workers = WorkerThreads::default();
+        for worker in tasks::workers(&shared) {
+            let action = format!("start thread {}", worker.name());
+            workers.start(worker).map_err(|error| BootError::Io { action, error })?;
+        }
+        let tasks = tasks::spawn(&server, &shared, runtime);
+        Ok(Member { server, shared, threads, to_log, to_apply, to_watch_history, tasks, workers })
     }
 
     /// Waits until this member has published its attributes and the cluster version is decided. Returns early
@@ -187,19 +228,19 @@ impl Member {
     /// Stops the stages in pipeline order, so that all acknowledged writes reach the database file. Blocks
     /// until their threads have ended.
     pub fn stop(mut self) {
-        let shared = &self.server.shared;
-        shared.stop_with(StopReason::Asked);
+        let shared = &self.shared;
+        shared.local.stop_with(StopReason::Asked);
         self.tasks.abort_all();
-        drop(self.usage.take());
+        drop(std::mem::take(&mut self.workers));
         // Join each stage before stopping the next, so that the next still processes its last output.
-        shared.to_raft.send(RaftInput::Stop).ok();
+        shared.consensus.to_raft.send(RaftInput::Stop).ok();
         self.join("raft");
         self.to_log.send(LogInput::Stop).ok();
         self.join("log");
         self.to_apply.send(ApplyInput::Stop).ok();
         self.join("apply");
-        drop_waiters(&self.server.shared);
-        self.server.shared.to_backend.send(BackendInput::Stop).ok();
+        drop_waiters(&self.shared);
+        self.shared.files.to_backend.send(BackendInput::Stop).ok();
         self.join("backend");
         self.to_watch_history.send(WatchHistoryInput::Stop).ok();
         self.join("watch-history");
@@ -215,8 +256,8 @@ impl Member {
 }
 
 fn log_start(shared: &Shared) {
-    let (cluster_id, local_member_id) = (shared.cluster_id, shared.member_id);
-    let cluster = shared.cluster.load();
+    let (cluster_id, local_member_id) = (shared.local.cluster_id, shared.local.member_id);
+    let cluster = shared.consensus.cluster.load();
     for member in cluster.members() {
         tracing::info!(
             %cluster_id,
@@ -232,8 +273,8 @@ fn log_start(shared: &Shared) {
         tracing::info!(cluster_version, "set cluster version from store");
         tracing::info!(cluster_version, "enabled capabilities for version");
     }
-    if let Some(quota) = shared.config.quota().map(i64::unsigned_abs) {
-        let default = if shared.config.quota_backend_bytes == 0 { " with default value" } else { "" };
+    if let Some(quota) = shared.local.config.quota().map(i64::unsigned_abs) {
+        let default = if shared.local.config.quota_backend_bytes == 0 { " with default value" } else { "" };
         tracing::info!(
             quota_name = "v3-applier",
             quota_size_bytes = quota,
@@ -251,10 +292,10 @@ fn log_start(shared: &Shared) {
 }
 
 fn drop_waiters(shared: &Shared) {
-    shared.waiters.clear();
-    shared.apply_waiters.clear();
+    shared.in_flight.waiters.clear();
+    shared.in_flight.apply_waiters.clear();
     // These reads were queued after the last turn of the raft stage.
-    drop(shared.reads.take());
+    drop(shared.in_flight.reads.take());
 }
 
 fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, BootError> {
@@ -275,7 +316,13 @@ struct Inlets {
     to_watch_history: Sender<WatchHistoryInput>,
 }
 
-fn share(config: Config, environment: Environment, booted: &mut Booted, inlets: Inlets) -> Shared {
+fn share(
+    config: Config,
+    environment: Environment,
+    background: Background,
+    booted: &mut Booted,
+    inlets: Inlets,
+) -> Shared {
     let Environment { disk, network, metrics, clock, log: _ } = environment;
     let Inlets { to_raft, batches_to_backend, to_backend, to_watch_history } = inlets;
     let views = booted.state.store.cell().clone();
@@ -292,49 +339,57 @@ fn share(config: Config, environment: Environment, booted: &mut Booted, inlets: 
     let member_id = booted.member_id;
     let lessor = booted.lessor.take().expect("the lessor is taken once");
     set_identity_metrics(&metrics, &config, booted);
-    let tokens = Tokens::new(&config.auth_token);
-    Shared {
-        request_ids: RequestIds::new(member_id, clock.unix_time().as_millis() as u64),
-        conditions: Conditions::new(clock.clone(), metrics.server.condition.clone()),
-        space: Space::new(&config),
-        cluster_history: Mutex::default(),
-        log_syncs: SlowSyncs::new(clock.clone(), config.heartbeat_interval),
-        database_syncs: SlowSyncs::new(clock.clone(), config.heartbeat_interval),
-        config,
-        metrics,
-        member_id,
-        cluster_id: booted.cluster_id,
-        origin: booted.origin,
-        loss_reported: Once::new(),
-        clock,
-        disk,
-        network,
-        views,
-        hub,
-        lessor: SharedLessor::new(lessor),
-        cluster: ArcSwap::from_pointee(booted.state.cluster.clone()),
-        alarms: ArcSwap::from_pointee(booted.state.alarms.clone()),
+    let accounts = Accounts {
         auth: ArcSwap::from_pointee(booted.state.auth.clone()),
-        tokens,
+        tokens: Tokens::new(&config.auth_token),
         passwords: Passwords::new(),
-        usage: Usage::default(),
-        leadership: Mutex::new(None),
-        cluster_version_changed: Notify::new(),
-        compaction_hashes: Mutex::default(),
-        storage_version: ArcSwapOption::new(booted.storage_version.map(Arc::new)),
-        raft,
-        file: FileProgress::default(),
-        leader: watch::Sender::new(None),
-        leader_since: Mutex::new(None),
-        stop: watch::Sender::new(None),
-        no_space_alarm_wanted: watch::Sender::new(false),
+    };
+    let in_flight = InFlight {
+        request_ids: RequestIds::new(member_id, clock.unix_time().as_millis() as u64),
         waiters: Waiters::default(),
         snapshot_begun: AtomicU64::new(0),
         reads: ReadQueue::default(),
         apply_waiters: ApplyWaiters::default(),
-        to_raft,
+    };
+    let store = Store {
+        views,
+        hub,
+        lessor: SharedLessor::new(lessor),
+        alarms: ArcSwap::from_pointee(booted.state.alarms.clone()),
+        compaction_hashes: Mutex::default(),
+        usage: Usage::default(),
+    };
+    let files = Files {
+        database: FileProgress::default(),
+        storage_version: ArcSwapOption::new(booted.storage_version.map(Arc::new)),
+        space: Space::new(&config),
+        no_space_alarm_wanted: watch::Sender::new(false),
+        log_syncs: SlowSyncs::new(clock.clone(), config.heartbeat_interval),
+        database_syncs: SlowSyncs::new(clock.clone(), config.heartbeat_interval),
         batches_to_backend,
         to_backend,
+    };
+    let local = Arc::new(Local {
+        conditions: Conditions::new(clock.clone(), metrics.server.condition.clone()),
+        config,
+        member_id,
+        cluster_id: booted.cluster_id,
+        origin: booted.origin,
+        clock,
+        disk,
+        network,
+        background,
+        metrics,
+        stop: watch::Sender::new(None),
+        loss_reported: Once::new(),
+    });
+    Shared {
+        consensus: Arc::new(Consensus::new(local.clone(), booted.state.cluster.clone(), raft, to_raft)),
+        local,
+        in_flight: Arc::new(in_flight),
+        store: Arc::new(store),
+        accounts,
+        files: Arc::new(files),
     }
 }
 

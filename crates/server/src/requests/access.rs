@@ -34,7 +34,7 @@ impl Server {
     /// # Errors
     /// [`AuthError::InvalidAuthToken`] if the token is unknown or has expired.
     pub async fn with_credentials(&self, credentials: Credentials<'_>) -> Result<Server, Error> {
-        let auth = self.shared.auth.load();
+        let auth = self.shared.accounts.auth.load();
         if !auth.is_enabled() {
             return Ok(self.clone());
         }
@@ -54,22 +54,22 @@ impl Server {
     async fn caller_of_token(&self, token: &[u8]) -> Result<Caller, Error> {
         const UNKNOWN: Error = Error::Auth(AuthError::InvalidAuthToken);
         let token = std::str::from_utf8(token).map_err(|_| UNKNOWN)?;
-        if let Some(index) = self.shared.tokens.index_of(token) {
+        if let Some(index) = self.shared.accounts.tokens.index_of(token) {
             self.wait_for_index(index.ok_or(UNKNOWN)?).await.map_err(|_| UNKNOWN)?;
         }
-        let revision = self.shared.auth.load().revision();
-        self.shared.tokens.caller(token, revision, &self.shared.clock).ok_or(UNKNOWN)
+        let revision = self.shared.accounts.auth.load().revision();
+        self.shared.accounts.tokens.caller(token, revision, &self.shared.local.clock).ok_or(UNKNOWN)
     }
 
     /// Waits until `index` is applied. A client may present a token before this member has applied its entry.
     async fn wait_for_index(&self, index: Index) -> Result<(), Error> {
         let shared = &self.shared;
-        if shared.raft.applied() >= index {
+        if shared.consensus.raft.applied() >= index {
             return Ok(());
         }
         let (waiter, answered) = ReadWaiter::new(Until::Applied);
-        shared.apply_waiters.wait(index, vec![waiter], || shared.raft.applied());
-        match timeout(shared.config.request_timeout(), answered).await {
+        shared.in_flight.apply_waiters.wait(index, vec![waiter], || shared.consensus.raft.applied());
+        match timeout(shared.local.config.request_timeout(), answered).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(Error::Stopped),
             Err(_) => Err(Error::Timeout),
@@ -77,12 +77,12 @@ impl Server {
     }
 
     pub fn is_auth_enabled(&self) -> bool {
-        self.shared.auth.load().is_enabled()
+        self.shared.accounts.auth.load().is_enabled()
     }
 
     /// Returns a handle with root's permissions, for requests of the member itself.
     pub(crate) fn as_root(&self) -> Server {
-        let auth_revision = self.shared.auth.load().revision();
+        let auth_revision = self.shared.accounts.auth.load().revision();
         let caller = Caller { user: auth::ROOT.to_owned(), auth_revision };
         Server { shared: self.shared.clone(), caller }
     }
@@ -90,7 +90,7 @@ impl Server {
     /// Rejects an anonymous caller if authentication is on.
     pub fn require_user(&self) -> Result<(), Error> {
         let is_nobody = self.caller == Caller::default();
-        if is_nobody && self.shared.auth.load().is_enabled() {
+        if is_nobody && self.shared.accounts.auth.load().is_enabled() {
             return Err(AuthError::UserEmpty.into());
         }
         Ok(())
@@ -98,7 +98,7 @@ impl Server {
 
     /// Rejects a caller without the root role if authentication is on.
     pub fn require_admin(&self) -> Result<(), Error> {
-        Ok(self.shared.auth.load().permit_admin(&self.caller)?)
+        Ok(self.shared.accounts.auth.load().permit_admin(&self.caller)?)
     }
 
     /// Checks that the caller may read a range, given in its wire form.
@@ -106,22 +106,22 @@ impl Server {
     /// Call this after loading the view and before answering from it. Users and roles are published before
     /// the view, so the check is then at least as recent as the data.
     pub fn may_read(&self, key: &[u8], range_end: &Bytes) -> Result<(), Error> {
-        Ok(self.shared.auth.load().permit(&self.caller, Access::Read, key, range_end)?)
+        Ok(self.shared.accounts.auth.load().permit(&self.caller, Access::Read, key, range_end)?)
     }
 
     /// Checks each of these keys as [`Server::may_read`] does.
     pub fn may_read_keys(&self, keys: &[Bytes]) -> Result<(), Error> {
-        Ok(permission::permit_keys(&self.shared.auth.load(), &self.caller, Access::Read, keys)?)
+        Ok(permission::permit_keys(&self.shared.accounts.auth.load(), &self.caller, Access::Read, keys)?)
     }
 
     /// Checks every range of a read-only transaction as [`Server::may_read`] does.
     pub fn may_read_txn(&self, txn: &TxnRequest) -> Result<(), Error> {
-        Ok(permission::permit_ranges(&self.shared.auth.load(), &self.caller, txn)?)
+        Ok(permission::permit_ranges(&self.shared.accounts.auth.load(), &self.caller, txn)?)
     }
 
     /// Checks that the caller has `access` to all keys attached to these leases.
     pub async fn may_access_leased(&self, leases: &[LeaseId], access: Access) -> Result<(), Error> {
-        let auth = self.shared.auth.load_full();
+        let auth = self.shared.accounts.auth.load_full();
         if auth.permit_admin(&self.caller).is_ok() {
             return Ok(());
         }

@@ -29,13 +29,13 @@ enum Data {
 impl Server {
     /// Returns the list to which other crates report their conditions.
     pub fn conditions(&self) -> &Conditions {
-        &self.shared.conditions
+        &self.shared.local.conditions
     }
 
     /// Returns the conditions that hold now, the most urgent first.
     pub fn current_conditions(&self) -> Vec<pb::Condition> {
         self.diagnose();
-        self.shared.conditions.list()
+        self.shared.local.conditions.list()
     }
 
     /// Returns a member's name, or its id if it has none.
@@ -48,11 +48,11 @@ impl Server {
     pub(crate) fn diagnose(&self) {
         let shared = &self.shared;
         // The lock also keeps an older diagnosis from overwriting a newer one.
-        let mut history = shared.cluster_history.lock();
-        if shared.stop.borrow().is_some() {
+        let mut history = shared.consensus.cluster_history.lock();
+        if shared.local.stop.borrow().is_some() {
             return;
         }
-        let conditions = &shared.conditions;
+        let conditions = &shared.local.conditions;
         conditions.replace(ConditionKind::NoLeader, self.no_leader(&mut history));
         conditions.replace(ConditionKind::ClusterOfOne, self.cluster_of_one(&mut history));
         let alarms = [AlarmKind::NoSpace, AlarmKind::Corrupt];
@@ -60,16 +60,20 @@ impl Server {
             .replace(ConditionKind::ReadOnly, alarms.into_iter().filter_map(|kind| self.read_only(kind)));
         conditions.replace(ConditionKind::LowDisk, self.low_disk());
         conditions.replace(ConditionKind::Reserve, self.reserve());
-        let log = self.slow_disk(&shared.log_syncs, &shared.config.wal_dir());
-        let database = self.slow_disk(&shared.database_syncs, &shared.config.snap_dir());
+        let log = self.slow_disk(&shared.files.log_syncs, &shared.local.config.wal_dir());
+        let database = self.slow_disk(&shared.files.database_syncs, &shared.local.config.snap_dir());
         conditions.replace(ConditionKind::SlowDisk, log.into_iter().chain(database));
-        let pins = shared.file.pins.diagnose(shared.clock.elapsed(), shared.file.size().unsigned_abs());
+        let pins = shared
+            .files
+            .database
+            .pins
+            .diagnose(shared.local.clock.elapsed(), shared.files.database.size().unsigned_abs());
         conditions.replace(ConditionKind::PinnedFile, pins);
         conditions.tick();
     }
 
     fn is_reachable(&self, id: MemberId) -> bool {
-        id == self.member_id() || self.shared.network.active_for(id).is_some()
+        id == self.member_id() || self.shared.local.network.active_for(id).is_some()
     }
 
     fn no_leader(&self, history: &mut ClusterHistory) -> Option<Condition> {
@@ -78,9 +82,10 @@ impl Server {
             history.leaderless_since = None;
             return None;
         }
-        let now = self.shared.clock.elapsed();
+        let now = self.shared.local.clock.elapsed();
         let age = now - *history.leaderless_since.get_or_insert(now);
-        let timeouts = if self.shared.leader_since.lock().is_some() { 1 } else { FIRST_ELECTION_TIMEOUTS };
+        let timeouts =
+            if self.shared.consensus.leader_since.lock().is_some() { 1 } else { FIRST_ELECTION_TIMEOUTS };
         if age < self.config().election_timeout * timeouts {
             return None;
         }
@@ -92,7 +97,7 @@ impl Server {
         let names: Vec<String> = missing.iter().map(|member| self.member_name(member.id)).collect();
         let others = reachable.iter().chain(&missing).filter(|member| member.id != self.member_id());
         let urls: Vec<&String> = others.flat_map(|member| &member.peer_urls).collect();
-        let cause = self.shared.conditions.cutting_off(&urls);
+        let cause = self.shared.local.conditions.cutting_off(&urls);
         // A store starts at revision 1.
         let data = if self.view().revision().get() > 1 { Data::Present } else { Data::Absent };
         let help = match (&cause, cluster.member(self.member_id())) {
@@ -122,7 +127,7 @@ impl Server {
             return None;
         }
         // A cluster that has shrunk while this member ran was shrunk on purpose.
-        history.had_other_members |= !self.shared.is_alone();
+        history.had_other_members |= !self.shared.consensus.is_alone();
         if history.had_other_members || !self.is_leader() {
             return None;
         }
@@ -173,7 +178,7 @@ impl Server {
         let mut help = "find other load on this disk (iostat -x 1), or stop the member and move its whole \
                         --data-dir or --wal-dir to a faster one"
             .to_owned();
-        if self.is_leader() && !self.shared.is_alone() {
+        if self.is_leader() && !self.shared.consensus.is_alone() {
             help += "; meanwhile let another member lead: etcdctl move-leader ID";
         }
         let limit = duration::format(self.config().heartbeat_interval);

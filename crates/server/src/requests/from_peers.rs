@@ -68,19 +68,23 @@ impl Server {
     /// batch.
     pub fn receive(&self, message: Message) -> Result<(), ReceiveError> {
         self.admits(&message)?;
-        if self.shared.to_raft.len() >= INBOX_MAX {
+        if self.shared.consensus.to_raft.len() >= INBOX_MAX {
             return Err(ReceiveError::Full);
         }
-        self.shared.to_raft.enqueue(RaftInput::Step(Box::new(message))).map_err(|_| ReceiveError::Stopped)
+        self.shared
+            .consensus
+            .to_raft
+            .enqueue(RaftInput::Step(Box::new(message)))
+            .map_err(|_| ReceiveError::Stopped)
     }
 
     /// Lets raft process the queued messages. A few are processed on this thread, because a wake-up costs
     /// more.
     pub fn step_received(&self) {
-        match self.shared.to_raft.len() {
+        match self.shared.consensus.to_raft.len() {
             0 => {}
-            1..=STEPPED_HERE_MAX => self.shared.to_raft.turn_here(),
-            _ => self.shared.to_raft.wake(),
+            1..=STEPPED_HERE_MAX => self.shared.consensus.to_raft.turn_here(),
+            _ => self.shared.consensus.to_raft.wake(),
         }
     }
 
@@ -88,13 +92,13 @@ impl Server {
     pub fn admits(&self, message: &Message) -> Result<(), ReceiveError> {
         if self.is_removed(MemberId(message.from)) {
             tracing::warn!(
-                local_member_id = %self.shared.member_id,
+                local_member_id = %self.shared.local.member_id,
                 removed_member_id = %MemberId(message.from),
                 "rejected Raft message from removed member"
             );
             return Err(ReceiveError::SenderRemoved);
         }
-        if message.to != self.shared.member_id.0 {
+        if message.to != self.shared.local.member_id.0 {
             return Err(ReceiveError::NotForThisMember);
         }
         if message.kind == MessageType::ForgetLeader {
@@ -126,28 +130,31 @@ impl Server {
 
     /// Stops this member because a peer reports that it was removed from the cluster.
     pub fn report_removed(&self) {
-        self.shared.stop_as_removed();
+        self.shared.local.stop_as_removed();
     }
 
     /// Returns whether `id` was removed from the cluster. Its messages are then rejected.
     pub fn is_removed(&self, id: MemberId) -> bool {
-        self.shared.cluster.load().is_removed(id)
+        self.shared.consensus.cluster.load().is_removed(id)
     }
 
     /// Starts receiving a snapshot file. Finish the file before passing its `Snap` message to
     /// [`Server::receive`].
     pub fn receive_snapshot(&self, index: Index) -> io::Result<SnapshotWriter> {
-        self.shared.snapshot_begun.store(self.shared.request_ids.next(), Ordering::Relaxed);
+        self.shared
+            .in_flight
+            .snapshot_begun
+            .store(self.shared.in_flight.request_ids.next(), Ordering::Relaxed);
         SnapshotWriter::begin(
-            self.shared.disk.clone(),
-            self.shared.config.snap_dir(),
+            self.shared.local.disk.clone(),
+            self.shared.local.config.snap_dir(),
             index,
-            &self.shared.metrics.disk,
+            &self.shared.local.metrics.disk,
         )
     }
 
     fn send_to_raft(&self, input: RaftInput) -> Result<(), ReceiveError> {
-        self.shared.to_raft.send(input).map_err(|_| ReceiveError::Stopped)
+        self.shared.consensus.to_raft.send(input).map_err(|_| ReceiveError::Stopped)
     }
 }
 

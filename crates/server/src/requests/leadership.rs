@@ -22,13 +22,13 @@ impl Server {
         if !self.is_leader() {
             return Err(Error::NotPrimaryLessor);
         }
-        let (term, asked) = (self.shared.raft.term(), self.shared.clock.elapsed());
+        let (term, asked) = (self.shared.consensus.raft.term(), self.shared.local.clock.elapsed());
         if let Err(error) = self.read_index(Until::Confirmed).await {
             tracing::warn!(%error, "failed to confirm leadership");
             return Err(Error::NotPrimaryLessor);
         }
-        if self.is_leader() && self.shared.raft.term() == term {
-            *self.shared.leadership.lock() = Some(Confirmation { term, asked });
+        if self.is_leader() && self.shared.consensus.raft.term() == term {
+            *self.shared.consensus.leadership.lock() = Some(Confirmation { term, asked });
             Ok(())
         } else {
             Err(Error::NotPrimaryLessor)
@@ -39,9 +39,9 @@ impl Server {
     /// is safe because a new leader extends every lease by more.
     pub(crate) async fn ensure_recent_leadership(&self) -> Result<(), Error> {
         let shared = &self.shared;
-        let oldest = shared.clock.elapsed().saturating_sub(3 * shared.config.heartbeat_interval);
-        let is_recent = |last: Confirmation| last.term == shared.raft.term() && last.asked > oldest;
-        let last = *shared.leadership.lock();
+        let oldest = shared.local.clock.elapsed().saturating_sub(3 * shared.local.config.heartbeat_interval);
+        let is_recent = |last: Confirmation| last.term == shared.consensus.raft.term() && last.asked > oldest;
+        let last = *shared.consensus.leadership.lock();
         if self.is_leader() && last.is_some_and(is_recent) { Ok(()) } else { self.ensure_leadership().await }
     }
 
@@ -54,16 +54,17 @@ impl Server {
         if !is_voter {
             return Err(Error::BadLeaderTransferee);
         }
-        if to == self.shared.member_id {
+        if to == self.shared.local.member_id {
             return Ok(());
         }
-        self.transfer(to, to, self.shared.config.request_timeout()).await
+        self.transfer(to, to, self.shared.local.config.request_timeout()).await
     }
 
     /// Transfers leadership to `to`. Fails early if `partner`, the other member involved, is disconnected.
     async fn transfer(&self, to: MemberId, partner: MemberId, limit: Duration) -> Result<(), Error> {
-        let me = self.shared.member_id;
-        let (old_leader, started) = (self.shared.raft.leader().unwrap_or(me), self.shared.clock.elapsed());
+        let me = self.shared.local.member_id;
+        let (old_leader, started) =
+            (self.shared.consensus.raft.leader().unwrap_or(me), self.shared.local.clock.elapsed());
         tracing::info!(
             local_member_id = %me,
             transferee_member_id = %to,
@@ -71,7 +72,7 @@ impl Server {
             "leadership transfer starting"
         );
         let mut leader = self.leader();
-        self.shared.to_raft.send(RaftInput::TransferLeader(to)).map_err(|_| Error::Stopped)?;
+        self.shared.consensus.to_raft.send(RaftInput::TransferLeader(to)).map_err(|_| Error::Stopped)?;
         let arrived = tokio::select! {
             arrived = timeout(limit, leader.wait_for(|leader| *leader == Some(to))) => {
                 arrived.map_err(|_| Error::TimeoutLeaderTransfer)?.map_err(|_| Error::Stopped)
@@ -84,7 +85,7 @@ impl Server {
             transferee_member_id = %to,
             old_leader_member_id = %old_leader,
             new_leader_member_id = %to,
-            took = ?self.shared.clock.elapsed() - started,
+            took = ?self.shared.local.clock.elapsed() - started,
             "leadership transfer finished"
         );
         Ok(())
@@ -92,8 +93,8 @@ impl Server {
 
     /// Resolves once a transfer cannot succeed, because `partner` or the quorum is unreachable.
     async fn transfer_impossible(&self, partner: MemberId) {
-        while self.shared.network.active_for(partner).is_some() && self.reaches_quorum() {
-            sleep(self.shared.config.heartbeat_interval).await;
+        while self.shared.local.network.active_for(partner).is_some() && self.reaches_quorum() {
+            sleep(self.shared.local.config.heartbeat_interval).await;
         }
     }
 
@@ -106,7 +107,7 @@ impl Server {
                 return;
             }
             was_cut_off = is_cut_off;
-            sleep(self.shared.config.heartbeat_interval).await;
+            sleep(self.shared.local.config.heartbeat_interval).await;
         }
     }
 
@@ -115,9 +116,9 @@ impl Server {
         let cluster = self.cluster();
         let (mut voters, mut reached) = (0, 0);
         for member in cluster.members().filter(|member| !member.is_learner) {
-            let is_here = member.id == self.shared.member_id;
+            let is_here = member.id == self.shared.local.member_id;
             voters += 1;
-            reached += usize::from(is_here || self.shared.network.active_for(member.id).is_some());
+            reached += usize::from(is_here || self.shared.local.network.active_for(member.id).is_some());
         }
         reached > voters / 2
     }
@@ -130,7 +131,7 @@ impl Server {
         } else if self.cluster().members().filter(|member| !member.is_learner).count() == 1 {
             "skipped leadership transfer for single voting member cluster"
         } else {
-            return self.hand_over_within(self.shared.config.request_timeout()).await;
+            return self.hand_over_within(self.shared.local.config.request_timeout()).await;
         };
         tracing::info!(
             local_member_id = %self.member_id(),
@@ -142,9 +143,9 @@ impl Server {
     /// Tries to move leadership away from `id` before its removal, to avoid an election timeout.
     pub(crate) async fn move_leadership_from(&self, id: MemberId) {
         // Raft aborts a transfer after this time.
-        let limit = self.shared.config.election_timeout;
-        let me = self.shared.member_id;
-        if self.shared.raft.leader() != Some(id) {
+        let limit = self.shared.local.config.election_timeout;
+        let me = self.shared.local.member_id;
+        if self.shared.consensus.raft.leader() != Some(id) {
             return;
         }
         if id == me {
@@ -163,9 +164,9 @@ impl Server {
         }
         let cluster = self.cluster();
         let others =
-            cluster.members().filter(|member| member.id != self.shared.member_id && !member.is_learner);
+            cluster.members().filter(|member| member.id != self.shared.local.member_id && !member.is_learner);
         let longest = others
-            .filter_map(|member| Some((self.shared.network.active_for(member.id)?, member.id)))
+            .filter_map(|member| Some((self.shared.local.network.active_for(member.id)?, member.id)))
             .max_by_key(|(active, _)| *active);
         let Some((_, to)) = longest else { return };
         if !self.reaches_quorum() {

@@ -16,10 +16,10 @@ use proto::etcdserverpb::{
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::background::offload::{INLINE_ITEMS_MAX, offload_if};
 use crate::error::Error;
 use crate::network::AskError;
 use crate::requests::server::Server;
-use crate::state::offload::{INLINE_ITEMS_MAX, offload_if};
 use crate::state::read_waiters::Until;
 
 /// Retry interval of a keep-alive that waits for an expired lease to be revoked, or for the lessor to be
@@ -64,7 +64,7 @@ impl Server {
 
     fn draw_lease_id(&self) -> LeaseId {
         loop {
-            let id = (self.shared.request_ids.next() & i64::MAX as u64) as i64;
+            let id = (self.shared.in_flight.request_ids.next() & i64::MAX as u64) as i64;
             if id != 0 {
                 return LeaseId(id);
             }
@@ -81,17 +81,17 @@ impl Server {
 
     /// Renews a lease. Returns its TTL in seconds, or `None` if it does not exist.
     pub async fn lease_renew(&self, id: LeaseId) -> Result<Option<i64>, Error> {
-        let deadline = Instant::now() + self.shared.config.request_timeout();
+        let deadline = Instant::now() + self.shared.local.config.request_timeout();
         loop {
             let leader = self.known_leader(deadline).await?;
-            if leader.id == self.shared.member_id {
+            if leader.id == self.shared.local.member_id {
                 match self.renew_here(id).await {
                     // This member lost the leadership; retry with the new leader.
                     Err(Error::NotPrimaryLessor) if Instant::now() < deadline => {}
                     renewed => return renewed,
                 }
             } else {
-                let asked = |url: &str, limit| self.shared.network.ask_renew(url, id, limit);
+                let asked = |url: &str, limit| self.shared.local.network.ask_renew(url, id, limit);
                 match self.ask_leader(&leader, deadline, asked).await {
                     Ok(ttl_secs) => return Ok(Some(ttl_secs)),
                     Err(AskError::Refused { status: STATUS_NOT_FOUND, .. }) => {
@@ -116,14 +116,18 @@ impl Server {
     pub async fn renew_here(&self, id: LeaseId) -> Result<Option<i64>, Error> {
         // An isolated or stalled leader may already have a successor, which would let this lease expire.
         self.ensure_recent_leadership().await?;
-        if !self.shared.config.fast_lease_keep_alive {
+        if !self.shared.local.config.fast_lease_keep_alive {
             self.wait_applied().await?;
         }
-        let deadline = Instant::now() + self.shared.config.request_timeout();
+        let deadline = Instant::now() + self.shared.local.config.request_timeout();
         let mut has_cleared_checkpoint = false;
         loop {
-            let renewed =
-                self.shared.lessor.with_lock(|lessor| lessor.renew(id, self.shared.clock.now())).await;
+            let renewed = self
+                .shared
+                .store
+                .lessor
+                .with_lock(|lessor| lessor.renew(id, self.shared.local.clock.now()))
+                .await;
             match renewed {
                 // The lease may be revoked during this wait, so it is renewed again afterwards.
                 Ok(renewed) if renewed.clear_checkpoint && !has_cleared_checkpoint => {
@@ -131,7 +135,7 @@ impl Server {
                     has_cleared_checkpoint = true;
                 }
                 Ok(renewed) => {
-                    self.shared.metrics.lease.renewed.inc();
+                    self.shared.local.metrics.lease.renewed.inc();
                     return Ok(Some(renewed.ttl_secs));
                 }
                 Err(RenewError::NotFound { .. }) if self.is_gone(id).await? => return Ok(None),
@@ -161,7 +165,7 @@ impl Server {
             Error::Stopped => error,
             _ => Error::NotPrimaryLessor,
         })?;
-        Ok(!self.shared.lessor.with_lock(|lessor| lessor.contains(id)).await)
+        Ok(!self.shared.store.lessor.with_lock(|lessor| lessor.contains(id)).await)
     }
 
     /// Clears the replicated remaining time of a renewed lease.
@@ -172,10 +176,10 @@ impl Server {
 
     /// Returns the remaining and granted time of a lease, or `None` if it does not exist.
     pub async fn lease_times(&self, id: LeaseId, keys: LeaseKeys) -> Result<Option<LeaseTimes>, Error> {
-        let deadline = Instant::now() + self.shared.config.request_timeout();
+        let deadline = Instant::now() + self.shared.local.config.request_timeout();
         loop {
             let leader = self.known_leader(deadline).await?;
-            if leader.id == self.shared.member_id {
+            if leader.id == self.shared.local.member_id {
                 match self.lease_times_here(id, keys).await {
                     Err(Error::NotPrimaryLessor) => {}
                     times => return times,
@@ -200,7 +204,7 @@ impl Server {
     ) -> Option<Result<Option<LeaseTimes>, Error>> {
         let request = LeaseTimeToLiveRequest { id: id.0, keys: keys == LeaseKeys::Listed };
         let request = Bytes::from(request.encode_to_vec());
-        let asked = |url: &str, limit| self.shared.network.ask_lease_times(url, request.clone(), limit);
+        let asked = |url: &str, limit| self.shared.local.network.ask_lease_times(url, request.clone(), limit);
         let answer = match self.ask_leader(leader, deadline, asked).await {
             Ok(answer) => {
                 // A key takes three bytes or more.
@@ -238,10 +242,10 @@ impl Server {
             if !lessor.is_primary() {
                 return Err(Error::NotPrimaryLessor);
             }
-            Ok(lessor.time_to_live(id, self.shared.clock.now()))
+            Ok(lessor.time_to_live(id, self.shared.local.clock.now()))
         };
-        let found = match self.shared.lessor.with_lock(times).await? {
-            None if !self.is_gone(id).await? => self.shared.lessor.with_lock(times).await?,
+        let found = match self.shared.store.lessor.with_lock(times).await? {
+            None if !self.is_gone(id).await? => self.shared.store.lessor.with_lock(times).await?,
             found => found,
         };
         let Some(found) = found else { return Ok(None) };
@@ -270,7 +274,7 @@ impl Server {
                 let keys = lessor.keys_after(id, after.as_ref()).take(INLINE_ITEMS_MAX);
                 lessor.contains(id).then(|| keys.cloned().collect::<Vec<_>>())
             };
-            let Some(slice) = self.shared.lessor.with_lock(copy).await else { return Ok(false) };
+            let Some(slice) = self.shared.store.lessor.with_lock(copy).await else { return Ok(false) };
             after = slice.get(INLINE_ITEMS_MAX - 1).cloned();
             visit(slice)?;
             if after.is_none() {
@@ -316,7 +320,7 @@ impl Server {
                 Ok(Err(_)) => return Err(Error::Stopped),
                 Err(_) => return Err(Error::NoLeader),
             };
-            if let Some(member) = self.shared.cluster.load().member(id) {
+            if let Some(member) = self.shared.consensus.cluster.load().member(id) {
                 return Ok(member.clone());
             }
             // This member has not yet applied the entry that added the leader.
@@ -330,14 +334,14 @@ impl Server {
     /// Returns the leases known to this member, earliest expiry first.
     pub async fn leases(&self) -> Vec<LeaseId> {
         let shared = self.shared.clone();
-        let list = move |lessor: &mut Lessor| lessor.leases(shared.clock.now());
-        if self.shared.lessor.with_lock(|lessor| lessor.len()).await > INLINE_ITEMS_MAX {
+        let list = move |lessor: &mut Lessor| lessor.leases(shared.local.clock.now());
+        if self.shared.store.lessor.with_lock(|lessor| lessor.len()).await > INLINE_ITEMS_MAX {
             let (shared, list) = (self.shared.clone(), list.clone());
             // This fails only while the runtime shuts down.
-            if let Ok(leases) = offload_if(true, move || list(&mut shared.lessor.lock())).await {
+            if let Ok(leases) = offload_if(true, move || list(&mut shared.store.lessor.lock())).await {
                 return leases;
             }
         }
-        self.shared.lessor.with_lock(list).await
+        self.shared.store.lessor.with_lock(list).await
     }
 }

@@ -1,18 +1,19 @@
 //! Compaction, alarms, defragmentation, hashes and snapshots.
 
 use apply::{Alarm, Command, Outcome};
-use mvcc::Revision;
+use mvcc::{ReadAt, Revision, View};
 use proto::etcdserverpb::{AlarmRequest, CompactionRequest};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::requests::server::Server;
-use crate::stages::low_priority;
 use crate::state::answers::HashKvAnswer;
-use crate::state::image::{HashAnswer, SnapshotReader};
+use crate::state::file_hash::FileHash;
 use crate::state::inputs::BackendInput;
 use crate::state::read_waiters::Until;
+use crate::state::shared::Shared;
+use crate::state::snapshot_reader::SnapshotReader;
 
 impl Server {
     /// Compacts the history. A physical compaction also waits until the records are deleted from the database
@@ -29,7 +30,7 @@ impl Server {
     }
 
     pub fn alarms(&self) -> Vec<Alarm> {
-        self.shared.alarms.load().list(None)
+        self.shared.store.alarms.load().list(None)
     }
 
     /// Lists, raises or disarms alarms, as the request says.
@@ -44,7 +45,7 @@ impl Server {
     /// The member keeps serving meanwhile.
     pub async fn defragment(&self) -> Result<(), Error> {
         // Another member may have acknowledged the compaction. A member without a quorum defragments anyway.
-        if !self.shared.is_alone() && self.shared.raft.leader().is_some() {
+        if !self.shared.consensus.is_alone() && self.shared.consensus.raft.leader().is_some() {
             self.read_index(Until::Applied).await.ok();
         }
         let (done, finished) = oneshot::channel();
@@ -53,28 +54,28 @@ impl Server {
     }
 
     /// Hashes every bucket of the database file.
-    pub async fn hash(&self) -> Result<HashAnswer, Error> {
+    pub async fn hash(&self) -> Result<FileHash, Error> {
         let (done, taken) = oneshot::channel();
         self.to_backend(BackendInput::Hash(done))?;
-        let source = taken.await.map_err(|_| Error::Stopped)?;
-        let shared = self.shared.clone();
-        low_priority::run("hash", move || source.hash(&shared)).await?
+        let hasher = taken.await.map_err(|_| Error::Stopped)?;
+        let local = self.shared.local.clone();
+        self.shared.local.background.run("hash", move || hasher.hash(&local)).await?
     }
 
     /// Hashes the keys up to `at`, or up to the current revision.
     pub async fn hash_kv(&self, at: Option<Revision>) -> Result<HashKvAnswer, Error> {
         let view = self.view();
         let shared = self.shared.clone();
-        let hashed = low_priority::run("hash", move || {
+        let hashed = self.shared.local.background.run("hash", move || {
             let started = Instant::now();
-            let answer = shared.hash_kv(&view, at);
-            shared.metrics.mvcc.hash_rev_duration.observe(started.elapsed().as_secs_f64());
+            let answer = hash_kv(&shared, &view, at);
+            shared.local.metrics.mvcc.hash_rev_duration.observe(started.elapsed().as_secs_f64());
             answer
         });
         hashed.await?
     }
 
-    /// Returns a consistent image of the database file with everything applied before the call.
+    /// Returns a consistent snapshot of the database file with everything applied before the call.
     pub async fn snapshot(&self) -> Result<SnapshotReader, Error> {
         let (done, finished) = oneshot::channel();
         self.to_backend(BackendInput::Snapshot(done))?;
@@ -82,6 +83,22 @@ impl Server {
     }
 
     fn to_backend(&self, input: BackendInput) -> Result<(), Error> {
-        self.shared.to_backend.send(input).map_err(|_| Error::Stopped)
+        self.shared.files.to_backend.send(input).map_err(|_| Error::Stopped)
     }
+}
+
+/// Hashes the keys of `view`, unless a compaction at that revision has left its hash.
+fn hash_kv(shared: &Shared, view: &View, at: Option<Revision>) -> Result<HashKvAnswer, Error> {
+    let kept = at.and_then(|at| shared.store.compaction_hashes.lock().get(at));
+    let read_at = at.map_or(ReadAt::Latest, ReadAt::Revision);
+    let hashed = match kept {
+        Some(hash) => hash,
+        None => mvcc::hash_kv(view, read_at).map_err(|error| shared.local.read_error(error))?,
+    };
+    Ok(HashKvAnswer {
+        hash: hashed.hash,
+        compact_revision: hashed.compact_revision.map_or(-1, Revision::to_wire),
+        hash_revision: hashed.revision,
+        revision: view.revision(),
+    })
 }

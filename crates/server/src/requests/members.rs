@@ -46,7 +46,7 @@ impl Server {
         if mode == ReadMode::Linearizable {
             self.linearizable_view().await?;
         }
-        Ok(self.shared.cluster.load().members().cloned().collect())
+        Ok(self.shared.consensus.cluster.load().members().cloned().collect())
     }
 
     /// Adds a member that has not started yet. Returns it and the new member list.
@@ -58,10 +58,10 @@ impl Server {
         // Compat: malformed URLs are reported before a missing permission.
         let peer_urls = checked_urls(peer_urls)?;
         self.require_admin()?;
-        if self.shared.config.strict_reconfig_check {
+        if self.shared.local.config.strict_reconfig_check {
             self.may_add(join_as)?;
         }
-        let id = MemberId::at_run_time(&peer_urls, self.shared.clock.unix_time().as_secs());
+        let id = MemberId::at_run_time(&peer_urls, self.shared.local.clock.unix_time().as_secs());
         let is_learner = join_as == JoinAs::Learner;
         let member = Member { id, peer_urls, is_learner, attributes: Attributes::default() };
         let change = match join_as {
@@ -100,7 +100,7 @@ impl Server {
 
     /// Removes a member permanently. Returns the new member list.
     pub async fn member_remove(&self, id: MemberId) -> Result<Vec<Member>, Error> {
-        if self.shared.config.strict_reconfig_check {
+        if self.shared.local.config.strict_reconfig_check {
             self.may_remove(id)?;
         }
         self.move_leadership_from(id).await;
@@ -126,7 +126,7 @@ impl Server {
             return Err(Error::NotEnoughStartedMembers);
         }
         // Removing a member that is down cannot break the active quorum.
-        if id != self.shared.member_id && self.shared.network.active_for(id).is_none() {
+        if id != self.shared.local.member_id && self.shared.local.network.active_for(id).is_none() {
             return Ok(());
         }
         let left = self.connected(&voters).saturating_sub(1);
@@ -156,17 +156,17 @@ impl Server {
     /// Only the leader knows the learner's progress, so other members forward the request with the caller's
     /// `token`.
     pub async fn member_promote(&self, id: MemberId, token: Option<&[u8]>) -> Result<Vec<Member>, Error> {
-        let deadline = Instant::now() + self.shared.config.request_timeout();
+        let deadline = Instant::now() + self.shared.local.config.request_timeout();
         loop {
             let leader = self.known_leader(deadline).await?;
-            if leader.id == self.shared.member_id {
+            if leader.id == self.shared.local.member_id {
                 match self.promote_here(id).await {
                     // This member lost the leadership; retry with the new leader.
                     Err(Error::NotLeader) if Instant::now() < deadline => {}
                     promoted => return promoted,
                 }
             } else {
-                let ask = |url: &str, limit| self.shared.network.ask_promote(url, id, token, limit);
+                let ask = |url: &str, limit| self.shared.local.network.ask_promote(url, id, token, limit);
                 match self.ask_leader(&leader, deadline, ask).await {
                     Ok(members) => return Ok(members),
                     Err(AskError::Refused { status, text }) => match refusal(status, &text) {
@@ -189,7 +189,7 @@ impl Server {
     /// [`Error::NotLeader`] when another member leads.
     async fn promote_here(&self, id: MemberId) -> Result<Vec<Member>, Error> {
         let promoted = self.promote_checked(id).await;
-        let metrics = &self.shared.metrics.server;
+        let metrics = &self.shared.local.metrics.server;
         match &promoted {
             Ok(_) => metrics.learner_promote_successes.inc(),
             Err(error) => metrics.learner_promote_failures.with_label_values(&[&error.to_string()]).inc(),
@@ -199,7 +199,7 @@ impl Server {
 
     async fn promote_checked(&self, id: MemberId) -> Result<Vec<Member>, Error> {
         self.must_have_caught_up(id).await?;
-        if self.shared.config.strict_reconfig_check {
+        if self.shared.local.config.strict_reconfig_check {
             let cluster = self.cluster();
             let (voters, started) = voters(&cluster);
             if started + 1 < quorum(voters.len() + 1) {
@@ -221,7 +221,11 @@ impl Server {
         let cluster = self.cluster();
         let member = cluster.member(id).ok_or(Error::MemberNotFound)?;
         let (reply, matched) = oneshot::channel();
-        self.shared.to_raft.send(RaftInput::AskMatched { id, reply }).map_err(|_| Error::Stopped)?;
+        self.shared
+            .consensus
+            .to_raft
+            .send(RaftInput::AskMatched { id, reply })
+            .map_err(|_| Error::Stopped)?;
         // `None` means that this member no longer leads, or that raft does not know the learner yet.
         let matched = matched.await.map_err(|_| Error::Stopped)?.ok_or(Error::LearnerNotReady)?;
         let has_caught_up = matched.follower.0 as f64 >= matched.leader.0 as f64 * READY_SHARE;
@@ -248,8 +252,8 @@ impl Server {
     /// Counts the `members` that have been connected for [`HEALTHY_AFTER`]. This member counts as connected.
     fn connected(&self, members: &[&Member]) -> usize {
         let is_connected = |id| {
-            id == self.shared.member_id
-                || self.shared.network.active_for(id).is_some_and(|active| active >= HEALTHY_AFTER)
+            id == self.shared.local.member_id
+                || self.shared.local.network.active_for(id).is_some_and(|active| active >= HEALTHY_AFTER)
         };
         members.iter().filter(|member| is_connected(member.id)).count()
     }

@@ -18,7 +18,7 @@ const RANGES_ARE_CHECKED: Version = Version::new(3, 7);
 impl Server {
     /// Rejects a writing transaction with a range that would fail, while the cluster may have old members.
     pub(crate) async fn check_txn_for_old_members(&self, txn: &TxnRequest) -> Result<(), Error> {
-        if self.shared.cluster.load().version() >= Some(RANGES_ARE_CHECKED) {
+        if self.shared.consensus.cluster.load().version() >= Some(RANGES_ARE_CHECKED) {
             return Ok(());
         }
         // Both branches count, because the compares may come out differently when the transaction is applied.
@@ -32,7 +32,7 @@ impl Server {
         let writing = branches.into_iter().filter(|branch| ranges(branch).count() < branch.len());
         let at_revisions: Vec<_> = writing.flat_map(ranges).filter(|range| range.revision != 0).collect();
         // A JWT can be newer than the permissions that this member has applied.
-        let knows_permissions = self.caller.auth_revision <= self.shared.auth.load().revision();
+        let knows_permissions = self.caller.auth_revision <= self.shared.accounts.auth.load().revision();
         if at_revisions.is_empty() && knows_permissions && may_read().is_ok() {
             return Ok(());
         }

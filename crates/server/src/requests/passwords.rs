@@ -3,8 +3,8 @@
 use auth::password::{self, Cost};
 use bytes::Bytes;
 
+use crate::background::low_priority;
 use crate::error::Error;
-use crate::stages::low_priority;
 use crate::state::passwords::{Passwords, random};
 
 impl Passwords {

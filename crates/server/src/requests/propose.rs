@@ -41,52 +41,52 @@ impl Server {
     ) -> Result<Outcome, Error> {
         let shared = &self.shared;
         let name = command.name();
-        let is_urgent = shared.config.priority_requests && matches!(command, Command::LeaseRevoke(_));
+        let is_urgent = shared.local.config.priority_requests && matches!(command, Command::LeaseRevoke(_));
         self.admit_proposal(if is_urgent { 2 * APPLY_GAP_MAX } else { APPLY_GAP_MAX })?;
         let started = Instant::now();
-        let id = shared.request_ids.next();
+        let id = shared.in_flight.request_ids.next();
         let data = Request { id, caller: self.caller.clone(), command }.encode();
-        if data.len() > shared.config.max_request_bytes {
+        if data.len() > shared.local.config.max_request_bytes {
             return Err(Error::RequestTooLarge);
         }
         let result = self.propose_as(id, proposal(data)).await;
         // Compat: a request that was replicated and then rejected by the store counts as a success.
         let success = if result.as_ref().err().is_none_or(Error::is_outcome) { "true" } else { "false" };
         let duration = started.elapsed().as_secs_f64();
-        shared.metrics.server.request_duration.with_label_values(&[name, success]).observe(duration);
+        shared.local.metrics.server.request_duration.with_label_values(&[name, success]).observe(duration);
         result
     }
 
     /// Proposes a membership change and waits until this member has applied it.
     pub(crate) async fn propose_conf_change(&self, change: ConfChange) -> Result<(), Error> {
         self.admit_proposal(APPLY_GAP_MAX)?;
-        let id = self.shared.request_ids.next();
+        let id = self.shared.in_flight.request_ids.next();
         self.propose_as(id, Proposal::ConfChange(ConfChange { id, ..change })).await.map(|_| ())
     }
 
     /// Rejects a proposal if more than `gap_max` committed entries are unapplied, or too many proposals are
     /// pending.
     fn admit_proposal(&self, gap_max: u64) -> Result<(), Error> {
-        let raft = &self.shared.raft;
-        let is_full =
-            raft.committed() > raft.applied().plus(gap_max) || self.shared.waiters.count() >= PROPOSALS_MAX;
+        let raft = &self.shared.consensus.raft;
+        let is_full = raft.committed() > raft.applied().plus(gap_max)
+            || self.shared.in_flight.waiters.count() >= PROPOSALS_MAX;
         if is_full { Err(Error::TooManyRequests) } else { Ok(()) }
     }
 
     async fn propose_as(&self, id: u64, proposal: Proposal) -> Result<Outcome, Error> {
         let shared = &self.shared;
-        let started = shared.clock.elapsed();
-        let answered = shared.waiters.register(id);
-        if shared.to_raft.enqueue(RaftInput::Propose { id, proposal }).is_err() {
-            shared.waiters.forget(id);
+        let started = shared.local.clock.elapsed();
+        let answered = shared.in_flight.waiters.register(id);
+        if shared.consensus.to_raft.enqueue(RaftInput::Propose { id, proposal }).is_err() {
+            shared.in_flight.waiters.forget(id);
             return Err(Error::Stopped);
         }
         self.run_raft_unless_log_is_busy();
         let mut pending = Pending::new(shared, id);
-        match timeout(shared.config.request_timeout(), answered).await {
+        match timeout(shared.local.config.request_timeout(), answered).await {
             Ok(Ok(result)) => pending.answered(result),
             Ok(Err(_)) => pending.answered(Err(Error::Stopped)),
-            Err(_) if shared.waiters.forget(id) => Err(Error::NeverProposed),
+            Err(_) if shared.in_flight.waiters.forget(id) => Err(Error::NeverProposed),
             Err(_) => Err(self.timeout_error(started)),
         }
     }
@@ -95,8 +95,8 @@ impl Server {
     /// batched, as in etcd: the end of the write triggers raft's next turn, which drains the queue.
     fn run_raft_unless_log_is_busy(&self) {
         fence(Ordering::SeqCst);
-        if !self.shared.raft.log_is_busy() {
-            self.shared.to_raft.turn_here();
+        if !self.shared.consensus.raft.log_is_busy() {
+            self.shared.consensus.to_raft.turn_here();
         }
     }
 
@@ -104,22 +104,23 @@ impl Server {
     /// Source: etcd `server/etcdserver/server.go`, `parseProposeCtxErr`.
     fn timeout_error(&self, started: Duration) -> Error {
         let shared = &self.shared;
-        if let Some(elected) = *shared.leader_since.lock() {
-            let before = elected.saturating_sub(2 * shared.config.election_timeout);
+        if let Some(elected) = *shared.consensus.leader_since.lock() {
+            let before = elected.saturating_sub(2 * shared.local.config.election_timeout);
             if (before..elected).contains(&started) {
                 return Error::TimeoutLeaderFailure;
             }
         }
-        let waited = shared.clock.elapsed().saturating_sub(started);
-        let was_connected = |id| self.shared.network.active_for(id).is_some_and(|active| active >= waited);
-        match shared.raft.leader() {
+        let waited = shared.local.clock.elapsed().saturating_sub(started);
+        let was_connected =
+            |id| self.shared.local.network.active_for(id).is_some_and(|active| active >= waited);
+        match shared.consensus.raft.leader() {
             None => Error::Timeout,
-            Some(leader) if leader == shared.member_id => {
-                let cluster = shared.cluster.load();
+            Some(leader) if leader == shared.local.member_id => {
+                let cluster = shared.consensus.cluster.load();
                 let voters: Vec<_> = cluster.members().filter(|member| !member.is_learner).collect();
                 let connected = voters
                     .iter()
-                    .filter(|member| member.id == shared.member_id || was_connected(member.id))
+                    .filter(|member| member.id == shared.local.member_id || was_connected(member.id))
                     .count();
                 let has_quorum = connected > voters.len() / 2;
                 if has_quorum { Error::Timeout } else { Error::TimeoutConnectionLost }
@@ -140,7 +141,7 @@ struct Pending<'a> {
 
 impl<'a> Pending<'a> {
     fn new(shared: &'a Shared, id: u64) -> Pending<'a> {
-        shared.metrics.server.proposals_pending.inc();
+        shared.local.metrics.server.proposals_pending.inc();
         Pending { shared, id, is_answered: false }
     }
 
@@ -152,10 +153,10 @@ impl<'a> Pending<'a> {
 
 impl Drop for Pending<'_> {
     fn drop(&mut self) {
-        self.shared.metrics.server.proposals_pending.dec();
+        self.shared.local.metrics.server.proposals_pending.dec();
         if !self.is_answered {
-            self.shared.waiters.forget(self.id);
-            self.shared.metrics.server.proposals_failed.inc();
+            self.shared.in_flight.waiters.forget(self.id);
+            self.shared.local.metrics.server.proposals_failed.inc();
         }
     }
 }

@@ -24,7 +24,7 @@ pub enum ReadMode {
 impl Server {
     /// Returns the latest published view.
     pub fn view(&self) -> Arc<View> {
-        self.shared.views.load()
+        self.shared.store.views.load()
     }
 
     /// Returns a view that includes every write acknowledged before the call.
@@ -42,22 +42,22 @@ impl Server {
 
     /// Reads a range of `view` entirely into memory. For large ranges use [`mvcc::View::range`].
     pub fn read_range(&self, view: &Arc<View>, range: RangeRequest) -> Result<RangeOutcome, Error> {
-        apply::read_range(view, &range).map_err(|error| self.shared.read_error(error))
+        apply::read_range(view, &range).map_err(|error| self.shared.local.read_error(error))
     }
 
     /// Converts the error of a failed read. An unreadable database file also stops the member.
     pub fn read_error(&self, error: MvccError) -> Error {
-        self.shared.read_error(error)
+        self.shared.local.read_error(error)
     }
 
     pub fn watch_hub(&self) -> &mvcc::watch::Hub {
-        &self.shared.hub
+        &self.shared.store.hub
     }
 
     /// Warns if a request exceeded `--warning-apply-duration` while it was read. Only then is `describe` called,
     /// which returns the request and the response as text.
     pub fn warn_when_slow(&self, took: Duration, prefix: &str, describe: impl FnOnce() -> (String, String)) {
-        self.shared.warn_when_slow(took, prefix, || {
+        self.shared.local.warn_when_slow(took, prefix, || {
             let (request, response) = describe();
             (request, Some(response))
         });
@@ -67,22 +67,22 @@ impl Server {
     pub(crate) async fn read_index(&self, until: Until) -> Result<(), Error> {
         let started = Instant::now();
         let (waiter, answered) = ReadWaiter::new(until);
-        if self.shared.reads.enqueue(waiter) {
-            if self.shared.to_raft.enqueue(RaftInput::ReadsWait).is_err() {
+        if self.shared.in_flight.reads.enqueue(waiter) {
+            if self.shared.consensus.to_raft.enqueue(RaftInput::ReadsWait).is_err() {
                 // Reads queued after this one rely on its wake-up. Fail them too, or they and all later reads
                 // would wait for a round that never starts.
-                read_waiters::answer(self.shared.reads.take(), &Err(Error::Stopped));
+                read_waiters::answer(self.shared.in_flight.reads.take(), &Err(Error::Stopped));
             }
-            self.shared.to_raft.turn_here();
+            self.shared.consensus.to_raft.turn_here();
         }
-        let result = match timeout(self.shared.config.request_timeout(), answered).await {
+        let result = match timeout(self.shared.local.config.request_timeout(), answered).await {
             Err(_) => Err(Error::Timeout),
             Ok(Err(_)) => Err(Error::Stopped),
             Ok(Ok(result)) => result,
         };
         result.inspect_err(|error| match error {
             Error::Timeout => tracing::warn!(
-                timeout = ?self.shared.config.request_timeout(),
+                timeout = ?self.shared.local.config.request_timeout(),
                 "timed out waiting for read index response (local node might have slow network)"
             ),
             _ => tracing::warn!(%error, took = ?started.elapsed(), "a linearizable read failed"),
@@ -93,7 +93,10 @@ impl Server {
     pub(crate) async fn wait_applied(&self) -> Result<(), Error> {
         let shared = &self.shared;
         let (waiter, answered) = ReadWaiter::new(Until::Applied);
-        shared.apply_waiters.wait(shared.raft.committed(), vec![waiter], || shared.raft.applied());
+        shared
+            .in_flight
+            .apply_waiters
+            .wait(shared.consensus.raft.committed(), vec![waiter], || shared.consensus.raft.applied());
         match timeout(Duration::from_secs(1), answered).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(Error::Stopped),

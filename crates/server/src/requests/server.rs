@@ -39,11 +39,11 @@ use crate::state::shared::{Shared, StopReason};
 /// | `from_peers.rs` | raft messages and snapshots from other members |
 /// | `strangers.rs` | callers that have this cluster's id, but are no members |
 /// | `propose.rs` | the way into the log that all writes share (internal) |
-/// | `tasks/mod.rs` | starting the tasks, waiting for readiness |
-/// | `tasks/corruption.rs` | corruption checks (internal) |
+/// | `tasks/mod.rs` | waiting for readiness |
 #[derive(Clone)]
 pub struct Server {
-    pub(crate) shared: Arc<Shared>,
+    /// Hidden from tasks, which get only the groups that they use.
+    pub(super) shared: Arc<Shared>,
     pub(crate) caller: Caller,
 }
 
@@ -53,18 +53,18 @@ impl Server {
     }
 
     pub fn config(&self) -> &Config {
-        &self.shared.config
+        &self.shared.local.config
     }
 
     pub fn metrics(&self) -> &Metrics {
-        &self.shared.metrics
+        &self.shared.local.metrics
     }
 
     /// Updates the metrics that are sampled on demand. Call this before a scrape.
     pub fn refresh_metrics(&self) {
         self.diagnose();
-        let counters = self.shared.hub.counters();
-        let metrics = &self.shared.metrics.mvcc;
+        let counters = self.shared.store.hub.counters();
+        let metrics = &self.shared.local.metrics.mvcc;
         metrics.watch_stream.set(counters.streams as i64);
         metrics.watcher.set(counters.watchers as i64);
         metrics.slow_watcher.set(counters.slow_watchers as i64);
@@ -74,15 +74,15 @@ impl Server {
     }
 
     pub fn cluster_id(&self) -> ClusterId {
-        self.shared.cluster_id
+        self.shared.local.cluster_id
     }
 
     pub fn member_id(&self) -> MemberId {
-        self.shared.member_id
+        self.shared.local.member_id
     }
 
     pub fn raft(&self) -> &RaftProgress {
-        &self.shared.raft
+        &self.shared.consensus.raft
     }
 
     /// Returns the status of the raft core. On the leader it includes the followers' progress.
@@ -91,51 +91,51 @@ impl Server {
     /// The member has stopped.
     pub async fn raft_status(&self) -> Result<raft::Status, Error> {
         let (reply, status) = oneshot::channel();
-        self.shared.to_raft.send(RaftInput::AskStatus(reply)).map_err(|_| Error::Stopped)?;
+        self.shared.consensus.to_raft.send(RaftInput::AskStatus(reply)).map_err(|_| Error::Stopped)?;
         status.await.map_err(|_| Error::Stopped)
     }
 
     pub fn file(&self) -> &FileProgress {
-        &self.shared.file
+        &self.shared.files.database
     }
 
     /// Returns the store's contents by kind, namespace, writer and key, or `None` until they are first counted.
     /// The report names keys, so show it only to an admin.
     pub fn usage(&self) -> Option<Arc<usage::Report>> {
-        self.shared.usage.report()
+        self.shared.store.usage.report()
     }
 
     /// Returns the members and versions as of the last applied entry.
     pub fn cluster(&self) -> Arc<Cluster> {
-        self.shared.cluster.load_full()
+        self.shared.consensus.cluster.load_full()
     }
 
     pub fn storage_version(&self) -> Option<Version> {
-        let named = self.shared.storage_version.load().as_deref().copied();
+        let named = self.shared.files.storage_version.load().as_deref().copied();
         // A 3.5 file records no version. A new file also counts as 3.5 until this member upgrades it.
-        named.or_else(|| (self.shared.raft.applied() > Index::ZERO).then_some(Version::new(3, 5)))
+        named.or_else(|| (self.shared.consensus.raft.applied() > Index::ZERO).then_some(Version::new(3, 5)))
     }
 
     pub fn is_leader(&self) -> bool {
-        self.shared.is_leader()
+        self.shared.consensus.is_leader()
     }
 
     pub fn is_learner(&self) -> bool {
-        self.shared.is_learner()
+        self.shared.consensus.is_learner()
     }
 
     /// Subscribes to the current leader, as known to this member.
     pub fn leader(&self) -> watch::Receiver<Option<MemberId>> {
-        self.shared.leader.subscribe()
+        self.shared.consensus.leader.subscribe()
     }
 
     /// Stops the member because of an error that was noticed outside this crate.
     pub fn fail(&self, kind: FailureKind, error: String) {
-        self.shared.fail(kind, error);
+        self.shared.local.fail(kind, error);
     }
 
     /// Subscribes to the stop reason, which is `None` until the member begins to stop.
     pub fn stopping(&self) -> watch::Receiver<Option<StopReason>> {
-        self.shared.stop.subscribe()
+        self.shared.local.stop.subscribe()
     }
 }

@@ -11,7 +11,6 @@ use mvcc::{KeyRange, Op, Put, PutLease};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, RequestOp, request_op::Request};
 use space::{Activity, Admission, Level};
-use tokio::task::spawn_blocking;
 
 use crate::config::Maintenance;
 use crate::error::Error;
@@ -25,19 +24,24 @@ const SHORT_LEASE_SECS: i64 = 60;
 impl Server {
     /// Returns whether the disk of the database file or of the log is nearly full.
     pub fn is_low_on_disk(&self) -> bool {
-        self.config().maintenance == Maintenance::Auto && self.shared.space.room().low().is_some()
+        self.config().maintenance == Maintenance::Auto && self.shared.files.space.room().low().is_some()
     }
 
     /// Returns the maintenance that this member runs or waits to run.
     pub fn activity(&self) -> Activity {
-        *self.shared.space.activity.lock()
+        *self.shared.files.space.activity.lock()
+    }
+
+    /// Marks the end of the member's start. The space policy does not take earlier writes for recent ones.
+    pub(crate) fn note_ready(&self) {
+        self.shared.files.space.ready_revision.get_or_init(|| self.view().revision());
     }
 
     /// Returns the puts that this member's disks allow after a write of `cost` bytes.
     pub(super) fn admission(&self, cost: u64) -> Admission {
         let is_sole_voter =
             || self.cluster().members().all(|it| it.is_learner != (it.id == self.member_id()));
-        Some(self.shared.space.admission(cost))
+        Some(self.shared.files.space.admission(cost))
             .filter(|it| *it > Admission::All && is_sole_voter())
             .unwrap_or(Admission::All)
     }
@@ -45,10 +49,10 @@ impl Server {
     /// Fails with [`Error::NoSpace`] if there is no room for the command.
     pub(crate) async fn check_space(&self, command: &Command) -> Result<(), Error> {
         let cost = quota::cost(command);
-        let has_room = quota::has_room(&self.shared, cost);
+        let has_room = quota::has_room(&self.shared.local.config, &self.shared.files, cost);
         let admission = self.admission(cost);
         if cost == 0
-            || (has_room && admission == Admission::All && self.shared.space.level() == Level::Normal)
+            || (has_room && admission == Admission::All && self.shared.files.space.level() == Level::Normal)
         {
             return Ok(());
         }
@@ -73,21 +77,21 @@ impl Server {
             _ => return Ok(()),
         };
         let shared = &self.shared;
-        let (view, auth) = (self.view(), shared.auth.load_full());
+        let (view, auth) = (self.view(), shared.accounts.auth.load_full());
         // Permissions come first. Otherwise the error would reveal which keys exist.
         if auth.is_enabled() {
-            shared.lessor.with_lock(|lessor| permission::check(&auth, lessor, &self.caller, command)).await?;
+            shared
+                .store
+                .lessor
+                .with_lock(|lessor| permission::check(&auth, lessor, &self.caller, command))
+                .await?;
         }
         let may_be_slow = compares_ranges(&op);
         let find = move || view.creations(&op).map(|puts| puts.into_iter().cloned().collect::<Vec<Put>>());
-        let found = if may_be_slow && !shared.clock.is_simulated() {
-            spawn_blocking(find).await.map_err(|_| Error::Stopped)?
-        } else {
-            find()
-        };
-        let creations = found.map_err(|error| shared.read_error(error))?;
+        let found = shared.local.background.offload_if(may_be_slow, find).await?;
+        let creations = found.map_err(|error| shared.local.read_error(error))?;
         let are_exempt = |lessor: &mut Lessor| creations.iter().all(|put| may_use_reserve(put, lessor));
-        if creations.is_empty() || shared.lessor.with_lock(are_exempt).await {
+        if creations.is_empty() || shared.store.lessor.with_lock(are_exempt).await {
             Ok(())
         } else {
             Err(Error::NoSpace)
@@ -101,8 +105,8 @@ impl Server {
 
     /// Raises the NOSPACE alarm because this member's quota is exceeded.
     pub(crate) async fn raise_no_space(&self) {
-        if !self.shared.alarms.load().is_active(AlarmKind::NoSpace) {
-            let quota = self.shared.config.quota().unwrap_or_default().unsigned_abs();
+        if !self.shared.store.alarms.load().is_active(AlarmKind::NoSpace) {
+            let quota = self.shared.local.config.quota().unwrap_or_default().unsigned_abs();
             tracing::warn!(
                 quota_size_bytes = quota,
                 quota_size = human_bytes(quota),

@@ -16,10 +16,13 @@ const DELETE_OBJECTS: &str =
 
 impl Server {
     pub(super) fn reserve(&self) -> Option<Condition> {
-        let space = &self.shared.space;
+        let space = &self.shared.files.space;
         let quota = self.config().quota().filter(|_| space.level() >= Level::Reserve)?;
-        let summary =
-            summary(space.used_bytes(), quota.unsigned_abs(), &self.shared.usage.largest_kinds(KINDS_NAMED));
+        let summary = summary(
+            space.used_bytes(),
+            quota.unsigned_abs(),
+            &self.shared.store.usage.largest_kinds(KINDS_NAMED),
+        );
         Some(
             Condition::new(ConditionKind::Reserve, "new keys are refused", self.steps_to_shrink())
                 .summarised(summary),
@@ -27,8 +30,8 @@ impl Server {
     }
 
     pub(super) fn low_disk(&self) -> Option<Condition> {
-        let room =
-            Some(self.shared.space.room()).filter(|_| self.config().maintenance == Maintenance::Auto)?;
+        let room = Some(self.shared.files.space.room())
+            .filter(|_| self.config().maintenance == Maintenance::Auto)?;
         let store = room.low()?;
         let (disk, room_bytes) = room.of(store)?;
         let dir = if store == Store::File { self.config().snap_dir() } else { self.config().wal_dir() };
@@ -66,7 +69,7 @@ impl Server {
                 "another member is out of space: see its advice in etcdctl endpoint status --cluster. If it is \
                  down, start it or run etcdctl alarm disarm. Only if that member is Go's etcd, which gives no advice: {by_hand}"
             )
-        } else if self.shared.space.level() >= Level::UpperReserve {
+        } else if self.shared.files.space.level() >= Level::UpperReserve {
             format!(
                 "{}, which is the first step if the clean-up needs updates, as scaling down and finalizers do. {BY_ITSELF}",
                 self.steps_to_shrink()
@@ -79,12 +82,16 @@ impl Server {
     fn steps_to_shrink(&self) -> String {
         let view = self.view();
         let revision = view.revision().get();
-        let total =
-            self.shared.usage.report().map(|report| (report.total.live_bytes, report.total.history_bytes));
+        let total = self
+            .shared
+            .store
+            .usage
+            .report()
+            .map(|report| (report.total.live_bytes, report.total.history_bytes));
         let history_size = total.map(|(_, history)| format!(" ({})", size(history))).unwrap_or_default();
         let history = format!("old values and deleted keys{history_size}");
         // The counts may lag. If they cover little of the used space, they prove nothing.
-        let used = self.shared.space.used_bytes();
+        let used = self.shared.files.space.used_bytes();
         let has_no_history = view.compact_revision() == Some(view.revision())
             || total.is_some_and(|(live, history)| live > used / 2 && history < used / 100);
         let is_kubernetes = view.exists(COMPACT_REV_KEY);

@@ -36,7 +36,7 @@ impl Server {
     /// and otherwise reports a condition.
     pub async fn examine_stranger(&self, id: MemberId, urls: &[String]) {
         for url in urls.iter().take(URLS_MAX) {
-            let Ok(remote) = self.shared.network.ask_members(url, ASK_LIMIT).await else { continue };
+            let Ok(remote) = self.shared.local.network.ask_members(url, ASK_LIMIT).await else { continue };
             let own_urls = &self.config().initial_advertise_peer_urls;
             let has_own_url = |member: &&Member| member.peer_urls.iter().any(|url| own_urls.contains(url));
             if remote.cluster_id == self.cluster_id()
@@ -56,15 +56,15 @@ impl Server {
     /// `is_proof` says whether the stranger lists this member as started, beside another voter.
     fn note_listed_by(&self, url: &str, listed: &Member, is_proof: bool) {
         let shared = &self.shared;
-        let was_founded_alone =
-            shared.origin == Origin::EmptyDirectory && shared.cluster_id == ClusterId::of([shared.member_id]);
-        if was_founded_alone && shared.may_be_alone_by_mistake() && is_proof {
+        let was_founded_alone = shared.local.origin == Origin::EmptyDirectory
+            && shared.local.cluster_id == ClusterId::of([shared.local.member_id]);
+        if was_founded_alone && shared.consensus.may_be_alone_by_mistake() && is_proof {
             let evidence = format!(
                 "this member founded cluster {} alone in an empty directory, but the member at {url} has that cluster \
                  id, and lists this one as started",
-                shared.cluster_id
+                shared.local.cluster_id
             );
-            return shared.stop_for_lost_data(listed.id, evidence);
+            return shared.local.stop_for_lost_data(listed.id, evidence);
         }
         let help = format!(
             "members of another cluster with this id still run, and list this member's URL. Compare the keys on both \
@@ -74,6 +74,6 @@ impl Server {
         );
         let condition =
             Condition::new(ConditionKind::ForeignPeers, "peers of an earlier cluster", help).with("url", url);
-        shared.conditions.report(condition.about(shared.cluster_id), LIFETIME);
+        shared.local.conditions.report(condition.about(shared.local.cluster_id), LIFETIME);
     }
 }

@@ -60,7 +60,8 @@ impl Server {
     }
 
     async fn hashed(&self, password: String) -> Result<String, Error> {
-        let hash = self.shared.passwords.hash(password, self.shared.config.bcrypt_cost).await?;
+        let hash =
+            self.shared.accounts.passwords.hash(password, self.shared.local.config.bcrypt_cost).await?;
         Ok(STANDARD.encode(hash.ok_or(Error::PasswordTooLong)?))
     }
 
@@ -75,9 +76,9 @@ impl Server {
             error
         };
         loop {
-            let auth = self.shared.auth.load_full();
+            let auth = self.shared.accounts.auth.load_full();
             let hash = auth.password_hash(&name).map_err(reject)?;
-            if !self.shared.passwords.matches(&name, &password, hash).await? {
+            if !self.shared.accounts.passwords.matches(&name, &password, hash).await? {
                 tracing::info!(user_name = name, "invalid password");
                 return Err(reject(AuthError::AuthFailed).into());
             }
@@ -89,7 +90,7 @@ impl Server {
             };
             self.auth(command).await?;
             // The password may have been changed while it was compared.
-            if self.shared.auth.load().revision() == auth.revision() {
+            if self.shared.accounts.auth.load().revision() == auth.revision() {
                 return self.token(&name, &letters, auth.revision());
             }
             tracing::info!("revision when password checked became stale; retrying");
@@ -97,14 +98,14 @@ impl Server {
     }
 
     fn token(&self, user: &str, letters: &str, auth_revision: u64) -> Result<String, Error> {
-        match &self.shared.tokens {
+        match &self.shared.accounts.tokens {
             Tokens::None => Err(AuthError::AuthFailed.into()),
             Tokens::Simple(tokens) => {
                 // The token is already gone if the user was changed in the meantime.
                 tokens.lock().find_by_prefix(letters).ok_or(Error::Auth(AuthError::AuthFailed))
             }
             Tokens::Jwt(jwt) => {
-                let now = self.shared.clock.unix_time().as_secs();
+                let now = self.shared.local.clock.unix_time().as_secs();
                 jwt.sign(user, auth_revision, now).map_err(|error| {
                     tracing::warn!(%error, user, "failed to sign a token");
                     Error::TokenNotSigned { reason: error.to_string() }

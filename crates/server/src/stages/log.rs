@@ -8,7 +8,6 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Receiver;
@@ -16,12 +15,12 @@ use raft::{ConfState, EntryId, HardState, Index, Persist, PersistAck, Snapshot, 
 use storage::Applied;
 use wal::{Preparation, Reserving, SnapshotRecord, Wal};
 
+use crate::background::{DutyCycle, Job, Pace};
 use crate::stages::backend::snap_file;
-use crate::stages::low_priority;
 use crate::state::failure::FailureKind;
-use crate::state::inlet::{Inlet, TakesTurns};
+use crate::state::inlet::{Flow, Inlet, TakesTurns};
 use crate::state::inputs::{ApplyInput, LogInput, RaftInput};
-use crate::state::shared::{Flow, Shared};
+use crate::state::shared::{Consensus, Files, Local, Shared};
 use crate::state::space::Counts;
 
 /// A batch takes no more input once it has this many bytes. Bounds the latency of its first entry.
@@ -39,12 +38,14 @@ const PREPARATION_RETRY: Duration = Duration::from_secs(10);
 /// Owner of the write-ahead log.
 pub struct LogStage {
     wal: Wal,
-    shared: Arc<Shared>,
+    local: Arc<Local>,
+    consensus: Arc<Consensus>,
+    files: Arc<Files>,
     inputs: Receiver<LogInput>,
     to_raft: Inlet<RaftInput>,
     to_apply: Inlet<ApplyInput>,
-    /// The thread that is preparing the next segment, if any.
-    preparing: Option<JoinHandle<Prepared>>,
+    /// The job that is preparing the next segment, if any.
+    preparing: Option<Job<Prepared>>,
     /// Earliest time for another preparation after a failure.
     next_preparation: Duration,
 }
@@ -74,13 +75,11 @@ impl From<wal::Error> for LogError {
 /// The next segment, and the error if its preparation did not finish.
 type Prepared = (Preparation, Result<(), wal::Error>);
 
-fn prepare(mut preparation: Preparation, pause: Duration) -> Prepared {
+fn prepare(mut preparation: Preparation, pace: &mut Pace) -> Prepared {
     loop {
         match preparation.step() {
-            Ok(true) => return (preparation, Ok(())),
-            // Zeroing is not urgent, so leave disk time for other writes.
-            Ok(false) => thread::sleep(pause),
-            Err(error) => return (preparation, Err(error)),
+            Ok(false) if pace.after_slice().is_continue() => {}
+            outcome => return (preparation, outcome.map(drop)),
         }
     }
 }
@@ -93,7 +92,7 @@ impl TakesTurns for LogStage {
     fn turn(&mut self) -> Flow {
         let Ok(first) = self.inputs.try_recv() else { return Flow::Continue };
         let flow = self.write_batch(first).unwrap_or_else(|error| {
-            self.shared.fail(FailureKind::Log, format!("write-ahead log: {error}"));
+            self.local.fail(FailureKind::Log, format!("write-ahead log: {error}"));
             Flow::Stop
         });
         if flow == Flow::Continue
@@ -101,7 +100,7 @@ impl TakesTurns for LogStage {
         {
             // Not fatal: the WAL works without a prepared segment, and the current one is already allocated.
             tracing::warn!(%error, "failed to prepare the next segment of the write-ahead log");
-            self.next_preparation = self.shared.clock.elapsed() + PREPARATION_RETRY;
+            self.next_preparation = self.local.clock.elapsed() + PREPARATION_RETRY;
         }
         flow
     }
@@ -111,7 +110,7 @@ impl TakesTurns for LogStage {
     }
 
     fn end(mut self: Box<Self>) {
-        if let Some(Ok((prepared, _))) = self.preparing.take().map(JoinHandle::join) {
+        if let Some((prepared, _)) = self.preparing.take().map(Job::join) {
             // This deletes the segment if it is of no use.
             self.wal.finish_preparation(prepared).ok();
         }
@@ -124,39 +123,47 @@ impl TakesTurns for LogStage {
 impl LogStage {
     pub fn new(
         wal: Wal,
-        shared: Arc<Shared>,
+        shared: &Shared,
         inputs: Receiver<LogInput>,
         to_raft: Inlet<RaftInput>,
         to_apply: Inlet<ApplyInput>,
     ) -> LogStage {
-        LogStage { wal, shared, inputs, to_raft, to_apply, preparing: None, next_preparation: Duration::ZERO }
+        LogStage {
+            wal,
+            local: shared.local.clone(),
+            consensus: shared.consensus.clone(),
+            files: shared.files.clone(),
+            inputs,
+            to_raft,
+            to_apply,
+            preparing: None,
+            next_preparation: Duration::ZERO,
+        }
     }
 
-    /// Prepares the next segment on a separate thread, so that no write waits for it.
+    /// Prepares the next segment in the background, so that no write waits for it.
     fn prepare_next_segment(&mut self) -> Result<(), wal::Error> {
-        if self.preparing.as_ref().is_some_and(JoinHandle::is_finished) {
+        if self.preparing.as_ref().is_some_and(Job::is_finished) {
             let Some(preparing) = self.preparing.take() else { return Ok(()) };
-            self.finish_preparation(preparing.join().expect("preparing a segment does not panic"))?;
+            self.finish_preparation(preparing.join())?;
         }
         self.share_disk()?;
         if self.preparing.is_none()
             && self.wal.is_half_full()
-            && self.shared.clock.elapsed() >= self.next_preparation
+            && self.local.clock.elapsed() >= self.next_preparation
             && let Some(preparation) = self.wal.start_preparation()?
         {
-            if self.shared.clock.is_simulated() {
-                // A thread would make the simulation nondeterministic.
-                return self.finish_preparation(prepare(preparation, Duration::ZERO));
-            }
-            let prepare = |preparation| prepare(preparation, PREPARATION_PAUSE);
-            match low_priority::spawn_with("segment", preparation, prepare) {
-                Ok(thread) => self.preparing = Some(thread),
+            // Zeroing is not urgent, so its pauses leave disk time for other writes.
+            let duty_cycle = DutyCycle::Fixed(PREPARATION_PAUSE);
+            match self.local.background.start_with("segment", duty_cycle, preparation, prepare) {
+                Ok(job) if job.is_finished() => self.finish_preparation(job.join())?,
+                Ok(job) => self.preparing = Some(job),
                 Err((error, preparation)) => {
                     tracing::warn!(
                         %error,
                         "failed to start a thread to prepare the next segment of the write-ahead log"
                     );
-                    self.next_preparation = self.shared.clock.elapsed() + PREPARATION_RETRY;
+                    self.next_preparation = self.local.clock.elapsed() + PREPARATION_RETRY;
                     self.wal.finish_preparation(preparation)?;
                 }
             }
@@ -167,7 +174,7 @@ impl LogStage {
     /// Publishes the space that the log has reserved, and gives up the spare segment if the database file needs it.
     fn share_disk(&mut self) -> Result<(), wal::Error> {
         let wal = &mut self.wal;
-        let allows_spare = self.shared.space.update(|Counts { room, .. }| {
+        let allows_spare = self.files.space.update(|Counts { room, .. }| {
             (room.spare_bytes, room.tail_bytes) = (wal.spare_bytes(), wal.tail_room_bytes());
             room.allows_spare(wal.segment_bytes())
         });
@@ -212,8 +219,6 @@ impl LogStage {
         if persists.is_empty() {
             return Ok(());
         }
-        let shared = self.shared.clone();
-        let metrics = &shared.metrics.disk;
         let started = Instant::now();
         let mut must_sync = false;
         let mut received = Vec::new();
@@ -232,12 +237,13 @@ impl LogStage {
             }
             must_sync |= persist.must_sync;
         }
+        let metrics = &self.local.metrics.disk;
         if must_sync {
             metrics.wal_write_bytes.add(self.wal.waiting_bytes() as i64);
             let syncing = Instant::now();
-            shared.log_syncs.begin();
+            self.files.log_syncs.begin();
             self.wal.sync()?;
-            shared.log_syncs.finish();
+            self.files.log_syncs.finish();
             let took = syncing.elapsed();
             metrics.wal_fsync.observe(took.as_secs_f64());
             if took > SLOW_SYNC {
@@ -255,7 +261,7 @@ impl LogStage {
             })
             .collect();
         if !messages.is_empty() {
-            self.shared.network.send(messages);
+            self.local.network.send(messages);
         }
         // Send these before the report to raft, which then releases the entries after the snapshot.
         for snapshot in received {
@@ -274,7 +280,7 @@ impl LogStage {
         if !self.inputs.is_empty() {
             return self.to_raft.wake();
         }
-        let deferred = self.shared.is_alone().then(|| self.to_apply.defer_wake());
+        let deferred = self.consensus.is_alone().then(|| self.to_apply.defer_wake());
         self.to_raft.turn_here();
         if let Some(deferred) = deferred
             && self.inputs.is_empty()
@@ -286,15 +292,15 @@ impl LogStage {
     /// Records a received snapshot in the WAL. Its file is already durable. The record becomes valid once the
     /// commit index covers it: see [`wal::valid_snapshots`].
     fn record_received(&mut self, snapshot: &Snapshot) -> Result<(), LogError> {
-        let shared = &self.shared;
+        let local = &self.local;
         let metadata = &snapshot.metadata;
         let id = snapshot.entry_id();
         // Compat: etcd 3.6 and older start from this file. Newer leaders may leave its content out.
         if !snapshot.data.is_empty() {
-            let dir = shared.config.snap_dir();
+            let dir = local.config.snap_dir();
             let applied = Applied { index: id.index, term: id.term };
             let (conf_state, data) = (&metadata.conf_state, &snapshot.data);
-            snap_file::save(shared.disk.as_ref(), &dir, applied, conf_state, data, &shared.metrics.disk)
+            snap_file::save(local.disk.as_ref(), &dir, applied, conf_state, data, &local.metrics.disk)
                 .map_err(LogError::SnapFile)?;
         }
         self.wal.save_snapshot(&SnapshotRecord {
@@ -320,7 +326,7 @@ impl LogStage {
             conf_state: Some(conf_state.clone()),
         })?;
         self.wal.release_to(id.index);
-        if let Err(error) = self.wal.purge(self.shared.config.max_wals) {
+        if let Err(error) = self.wal.purge(self.local.config.max_wals) {
             // Old segments are harmless, and the next snapshot retries.
             tracing::warn!(%error, "failed to remove old segments of the write-ahead log");
         }

@@ -14,7 +14,5 @@ pub mod apply;
 pub mod backend;
 mod commit_notices;
 pub mod log;
-pub mod low_priority;
 pub mod raft;
-pub mod usage;
 pub mod watch_history;

@@ -8,18 +8,20 @@ use std::sync::Arc;
 use crossbeam_channel::Receiver;
 
 use crate::state::failure::FailureKind;
+use crate::state::inlet::Flow;
 use crate::state::inputs::WatchHistoryInput;
-use crate::state::shared::{Flow, Shared};
+use crate::state::shared::{Local, Shared, Store};
 
 /// Reads past events from the store for lagging watchers.
 pub struct WatchHistoryStage {
-    shared: Arc<Shared>,
+    local: Arc<Local>,
+    store: Arc<Store>,
     inputs: Receiver<WatchHistoryInput>,
 }
 
 impl WatchHistoryStage {
-    pub fn new(shared: Arc<Shared>, inputs: Receiver<WatchHistoryInput>) -> WatchHistoryStage {
-        WatchHistoryStage { shared, inputs }
+    pub fn new(shared: &Shared, inputs: Receiver<WatchHistoryInput>) -> WatchHistoryStage {
+        WatchHistoryStage { local: shared.local.clone(), store: shared.store.clone(), inputs }
     }
 
     pub fn run(mut self) {
@@ -40,12 +42,12 @@ impl WatchHistoryStage {
 
     fn catch_up(&mut self) -> Flow {
         loop {
-            let view = self.shared.views.load();
-            match self.shared.hub.catch_up(&*view) {
+            let view = self.store.views.load();
+            match self.store.hub.catch_up(&*view) {
                 Ok(true) => {}
                 Ok(false) => return Flow::Continue,
                 Err(error) => {
-                    self.shared.fail(FailureKind::Database, format!("read history for watchers: {error}"));
+                    self.local.fail(FailureKind::Database, format!("read history for watchers: {error}"));
                     return Flow::Stop;
                 }
             }

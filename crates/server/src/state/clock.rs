@@ -47,10 +47,6 @@ impl Clock {
         };
     }
 
-    pub fn is_simulated(&self) -> bool {
-        matches!(self.source, Source::Simulated(_))
-    }
-
     pub fn elapsed(&self) -> Duration {
         match &self.source {
             Source::Machine { start } => start.elapsed(),

@@ -14,10 +14,15 @@ use std::time::Duration;
 use crossbeam_channel::Sender;
 use parking_lot::Mutex;
 
-use crate::state::shared::Flow;
-
 /// Limit on the consecutive turns that a sender runs. Remaining inputs are left to the stage's thread.
 const TURNS_HERE_MAX: usize = 3;
+
+/// Whether a stage continues after a turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flow {
+    Continue,
+    Stop,
+}
 
 /// A stage of the pipeline. It owns the receiving end of its queue.
 pub trait TakesTurns: Send {

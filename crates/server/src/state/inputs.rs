@@ -18,8 +18,9 @@ use tokio::sync::oneshot;
 use crate::error::Error;
 use crate::network::ConnectionLoss;
 use crate::state::answers::Matched;
-use crate::state::image::{HashSource, SnapshotReader};
-use crate::state::shared::Shared;
+use crate::state::file_hash::FileHasher;
+use crate::state::shared::Files;
+use crate::state::snapshot_reader::SnapshotReader;
 
 // --- raft ---
 
@@ -42,7 +43,7 @@ pub enum RaftInput {
         id: MemberId,
         loss: ConnectionLoss,
     },
-    /// Reads wait in [`Shared::reads`].
+    /// Reads wait in `InFlight::reads`.
     ReadsWait,
     /// Writes that are now durable, in the order in which raft issued them.
     Persisted(Vec<PersistAck>),
@@ -169,21 +170,21 @@ pub struct Unfolded {
     entry_bytes: u64,
     /// Counts against the quota.
     record_bytes: u64,
-    shared: Arc<Shared>,
+    files: Arc<Files>,
 }
 
 impl Unfolded {
-    pub fn new(shared: &Arc<Shared>, entry_bytes: u64, chunk: Option<&Chunk>) -> Unfolded {
-        let record_bytes = chunk.map_or(0, |chunk| shared.space.add_records(chunk.records()));
-        shared.file.add_unfolded(entry_bytes);
-        Unfolded { entry_bytes, record_bytes, shared: shared.clone() }
+    pub fn new(files: &Arc<Files>, entry_bytes: u64, chunk: Option<&Chunk>) -> Unfolded {
+        let record_bytes = chunk.map_or(0, |chunk| files.space.add_records(chunk.records()));
+        files.database.add_unfolded(entry_bytes);
+        Unfolded { entry_bytes, record_bytes, files: files.clone() }
     }
 }
 
 impl Drop for Unfolded {
     fn drop(&mut self) {
-        self.shared.file.subtract_unfolded(self.entry_bytes);
-        self.shared.space.update(|counts| counts.room.unfolded_bytes -= self.record_bytes);
+        self.files.database.subtract_unfolded(self.entry_bytes);
+        self.files.space.update(|counts| counts.room.unfolded_bytes -= self.record_bytes);
     }
 }
 
@@ -204,7 +205,7 @@ pub enum BackendInput {
     Defragment(DefragReply),
     /// Defragment, unless other maintenance is under way. Dropping the channel's sender cancels the copy.
     DefragmentAutomatically(oneshot::Receiver<()>),
-    Hash(oneshot::Sender<HashSource>),
+    Hash(oneshot::Sender<FileHasher>),
     /// A `Snap` message to send together with the database file.
     SendSnapshot(Box<Message>),
     /// Replace the database file with the snapshot received for this index.

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::config::Config;
 use crate::state::failure::FailureKind;
-use crate::state::shared::Shared;
+use crate::state::shared::Local;
 
 /// A longer mark is not read to its end.
 const MARK_BYTES_MAX: usize = 4096;
@@ -92,7 +92,7 @@ impl Mark {
     }
 }
 
-impl Shared {
+impl Local {
     /// Stops the member because the cluster relies on data that it lacks, and marks its directory. Blocks on the disk.
     pub fn stop_for_lost_data(&self, listed_as: MemberId, evidence: String) {
         // A second caller waits here. Its signal would otherwise end the process before the mark is durable.
@@ -105,11 +105,5 @@ impl Shared {
             mark.save(self.disk.as_ref(), &self.config);
             self.fail(FailureKind::LostData { listed_as }, mark.evidence);
         });
-    }
-
-    /// Returns whether a sole voter may be a member that lost its directory and founded its cluster again.
-    /// A restore, a forced start or a removed member shows that it is alone on purpose.
-    pub fn may_be_alone_by_mistake(&self) -> bool {
-        self.origin != Origin::Reset && self.cluster.load().removed().next().is_none()
     }
 }

@@ -1,18 +1,16 @@
-//! The data and queues that stages, requests and tasks share. [`shared::Shared`] holds them for one member.
+//! The data and queues that stages, requests and tasks share. [`shared::Shared`] groups them for one member.
 
-pub mod allowance;
 pub mod answers;
 pub mod clock;
 pub mod conditions;
 pub mod environment;
 pub mod failure;
-pub mod image;
+pub mod file_hash;
 pub mod inlet;
 pub mod inputs;
 pub mod lessor;
 pub mod lost_data;
 pub mod metrics;
-pub mod offload;
 pub mod passwords;
 pub mod pins;
 pub mod process_metrics;
@@ -23,6 +21,7 @@ pub mod request_id;
 pub mod shared;
 pub mod size;
 pub mod slow_syncs;
+pub mod snapshot_reader;
 pub mod space;
 pub mod tokens;
 pub mod usage;

@@ -9,7 +9,7 @@ use rustix::rand::{GetRandomFlags, getrandom};
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 
-use crate::state::allowance::Allowance;
+use crate::background::allowance::Allowance;
 
 /// Limit on queued password checks. Further ones would time out anyway, so they are rejected.
 const WAITING_MAX: usize = 10_000;

@@ -7,8 +7,8 @@ use apply::Command;
 use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op};
 use space::Level;
 
-use crate::config::Maintenance;
-use crate::state::shared::Shared;
+use crate::config::{Config, Maintenance};
+use crate::state::shared::Files;
 
 /// Estimated bytes per record in addition to its key and value.
 const KV_OVERHEAD: u64 = 256;
@@ -47,12 +47,12 @@ fn op_cost(op: &request_op::Request) -> u64 {
 }
 
 /// Returns whether a write of this cost may pass without the NOSPACE alarm. A cost of 0 always passes.
-pub fn has_room(shared: &Shared, cost: u64) -> bool {
-    match shared.config.quota() {
+pub fn has_room(config: &Config, files: &Files, cost: u64) -> bool {
+    match config.quota() {
         None => true,
         Some(_) if cost == 0 => true,
-        Some(_) if shared.config.maintenance == Maintenance::Auto => shared.space.level() < Level::Full,
-        Some(quota) => shared.file.size().saturating_add(cost as i64) < quota,
+        Some(_) if config.maintenance == Maintenance::Auto => files.space.level() < Level::Full,
+        Some(quota) => files.database.size().saturating_add(cost as i64) < quota,
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use usage::Report;
 
-/// Written by the usage thread. Empty until its first count, and always in a simulation.
+/// Written by the usage worker. Empty until its first count.
 #[derive(Default)]
 pub struct Usage {
     report: ArcSwapOption<Report>,

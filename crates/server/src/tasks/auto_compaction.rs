@@ -4,6 +4,7 @@
 //! and proposes the compactions that it returns.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use proto::etcdserverpb::CompactionRequest;
@@ -12,6 +13,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::config::AutoCompaction;
 use crate::error::Error;
 use crate::requests::server::Server;
+use crate::state::shared::Local;
 
 /// Time between two compactions in revision mode.
 const REVISION_INTERVAL: Duration = Duration::from_secs(5 * 60);
@@ -23,11 +25,11 @@ const PERIODIC_INTERVAL_MAX: Duration = Duration::from_secs(60 * 60);
 const SAMPLES_PER_INTERVAL: u32 = 10;
 
 /// Proposes compactions according to `--auto-compaction-mode`, while this member leads.
-pub async fn compact_automatically(server: Server) {
-    let clock = &server.shared.clock;
-    let mut compactor = Compactor::new(server.shared.config.auto_compaction, clock.elapsed());
+pub async fn compact_automatically(server: Server, local: Arc<Local>) {
+    let clock = &local.clock;
+    let mut compactor = Compactor::new(local.config.auto_compaction, clock.elapsed());
     let Some(pause) = compactor.interval() else { return };
-    let (mode, compact_period, revision_compaction_retention) = match server.shared.config.auto_compaction {
+    let (mode, compact_period, revision_compaction_retention) = match local.config.auto_compaction {
         AutoCompaction::Off => return,
         AutoCompaction::Periodic(period) => ("periodic", Some(golang::duration::format(period)), None),
         AutoCompaction::Revision(count) => ("revision", None, Some(count)),

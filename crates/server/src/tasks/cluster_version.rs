@@ -4,6 +4,7 @@
 //! member then migrates its own database file to that version, one minor release at a time. Source: etcd
 //! `server/etcdserver/version` and `server/etcdserver/server.go` (`monitor…`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use apply::Command;
@@ -13,8 +14,10 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
+use crate::network::Network;
 use crate::requests::server::Server;
 use crate::state::inputs::BackendInput;
+use crate::state::shared::{Consensus, Files, Local};
 use crate::state::version::{downgrade_target, own_version};
 
 /// How often versions are compared. Source: etcd `server/etcdserver/server.go`.
@@ -34,7 +37,12 @@ const VERSION_MIN: Version = Version::new(3, 0);
 const STORAGE_VERSION_MIN: Version = Version::new(3, 6);
 
 /// Updates the cluster and storage versions periodically, and when the leader or the cluster version changes.
-pub async fn monitor_versions(server: Server) {
+pub async fn monitor_versions(
+    server: Server,
+    local: Arc<Local>,
+    consensus: Arc<Consensus>,
+    files: Arc<Files>,
+) {
     let mut ticks = interval(VERSION_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut leader = server.leader();
@@ -42,12 +50,12 @@ pub async fn monitor_versions(server: Server) {
         tokio::select! {
             _ = ticks.tick() => {}
             changed = leader.changed() => if changed.is_err() { return },
-            () = server.shared.cluster_version_changed.notified() => {}
+            () = consensus.cluster_version_changed.notified() => {}
             // A new cluster stays at the minimum version until all members are up, so check more often.
             () = sleep(FIRST_INTERVAL), if is_provisional(&server) => {}
         }
-        update_cluster_version(&server).await;
-        update_storage_version(&server).await;
+        update_cluster_version(&server, &local).await;
+        update_storage_version(&server, &files).await;
     }
 }
 
@@ -55,14 +63,14 @@ fn is_provisional(server: &Server) -> bool {
     server.is_leader() && server.cluster().version().is_none_or(|version| version == VERSION_MIN)
 }
 
-async fn update_cluster_version(server: &Server) {
+async fn update_cluster_version(server: &Server, local: &Local) {
     let term = server.raft().term();
     if !server.is_leader() {
         return;
     }
     let cluster = server.cluster();
     let present = cluster.version();
-    let lowest = member_versions(server)
+    let lowest = member_versions(server, local)
         .await
         .map(|versions| versions.into_iter().min().unwrap_or_else(own_version).without_patch());
     let Some(wanted) = wanted_version(&cluster, lowest) else { return };
@@ -96,13 +104,13 @@ fn wanted_version(cluster: &Cluster, lowest: Option<Version>) -> Option<Version>
 }
 
 /// Fetches the versions of all members' binaries. Returns `None` if one does not answer.
-async fn member_versions(server: &Server) -> Option<Vec<Version>> {
+async fn member_versions(server: &Server, local: &Local) -> Option<Vec<Version>> {
     let cluster = server.cluster();
     let mut asked = JoinSet::new();
     let others = cluster.members().filter(|member| member.id != server.member_id());
     for member in others {
-        let (server, member) = (server.clone(), member.clone());
-        asked.spawn(async move { version_of(&server, &member).await });
+        let (network, member) = (local.network.clone(), member.clone());
+        asked.spawn(async move { version_of(&*network, &member).await });
     }
     let mut versions = vec![own_version()];
     while let Some(version) = asked.join_next().await {
@@ -111,9 +119,9 @@ async fn member_versions(server: &Server) -> Option<Vec<Version>> {
     Some(versions)
 }
 
-async fn version_of(server: &Server, member: &Member) -> Option<Version> {
+async fn version_of(network: &dyn Network, member: &Member) -> Option<Version> {
     for url in &member.peer_urls {
-        match server.shared.network.ask_version(url, ANSWER_LIMIT).await {
+        match network.ask_version(url, ANSWER_LIMIT).await {
             Ok(version) => return Some(version.server),
             Err(error) => {
                 tracing::debug!(
@@ -130,7 +138,7 @@ async fn version_of(server: &Server, member: &Member) -> Option<Version> {
 }
 
 /// Moves the storage version to the cluster version, one minor release at a time.
-async fn update_storage_version(server: &Server) {
+async fn update_storage_version(server: &Server, files: &Files) {
     let Some(target) = server.cluster().version() else { return };
     loop {
         let present = server.storage_version().unwrap_or(Version::new(3, 5));
@@ -147,7 +155,7 @@ async fn update_storage_version(server: &Server) {
         }
         let (done, is_durable) = oneshot::channel();
         let input = BackendInput::SetStorageVersion { version: is_named.then_some(next), done };
-        if server.shared.to_backend.send(input).is_err() || is_durable.await.is_err() {
+        if files.to_backend.send(input).is_err() || is_durable.await.is_err() {
             return;
         }
         tracing::info!(new_storage_version = %next, "updated storage version");
@@ -158,8 +166,8 @@ async fn update_storage_version(server: &Server) {
 }
 
 /// Ends a downgrade once every member runs the target version. Acts only while this member leads.
-pub async fn end_downgrade(server: Server) {
-    let pause = server.shared.config.downgrade_check_interval;
+pub async fn end_downgrade(server: Server, local: Arc<Local>) {
+    let pause = local.config.downgrade_check_interval;
     if pause.is_zero() {
         return;
     }
@@ -172,7 +180,7 @@ pub async fn end_downgrade(server: Server) {
             continue;
         }
         let Some(target) = downgrade_target(&server.cluster()) else { continue };
-        let Some(versions) = member_versions(&server).await else { continue };
+        let Some(versions) = member_versions(&server, &local).await else { continue };
         if versions.iter().any(|version| version.without_patch() != target) {
             continue;
         }

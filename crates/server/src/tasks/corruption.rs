@@ -3,6 +3,7 @@
 //! Source: etcd `server/etcdserver/corrupt.go`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use apply::{AlarmKind, Command};
@@ -17,6 +18,7 @@ use crate::error::Error;
 use crate::network::AskError;
 use crate::requests::server::Server;
 use crate::state::answers::HashKvAnswer;
+use crate::state::shared::{Local, Store};
 
 /// How long a member may take to hash its keys. Large stores take seconds.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
@@ -30,125 +32,121 @@ struct PeerHash {
     answer: Result<HashKvAnswer, AskError>,
 }
 
-impl Server {
-    /// Checks that all keys are readable and hash to the same value as on the reachable peers. Runs before
-    /// the stages start, if the feature gate `InitialCorruptCheck` is on.
-    pub(crate) async fn check_initial_corruption(&self) -> Result<(), String> {
-        let me = self.member_id();
-        tracing::info!(local_member_id = %me, timeout = ?ANSWER_LIMIT, "starting initial corruption check");
-        let own = self.hash_kv(None).await.map_err(|error| error.to_string())?;
-        let mut differing = 0;
-        for PeerHash { id, answer } in self.peer_hashes(own.hash_revision).await {
-            let answer = match answer {
-                Ok(answer) => answer,
-                Err(error) => {
-                    tracing::warn!(
-                        local_member_id = %me,
-                        remote_peer_id = %id,
-                        %error,
-                        "failed hash kv request"
-                    );
-                    continue;
-                }
-            };
-            if answer.hash == own.hash {
+/// Checks that all keys are readable and hash to the same value as on the reachable peers. Runs before
+/// the stages start, if the feature gate `InitialCorruptCheck` is on.
+pub async fn check_at_start(server: &Server, local: &Local) -> Result<(), String> {
+    let me = server.member_id();
+    tracing::info!(local_member_id = %me, timeout = ?ANSWER_LIMIT, "starting initial corruption check");
+    let own = server.hash_kv(None).await.map_err(|error| error.to_string())?;
+    let mut differing = 0;
+    for PeerHash { id, answer } in peer_hashes(server, local, own.hash_revision).await {
+        let answer = match answer {
+            Ok(answer) => answer,
+            Err(error) => {
+                tracing::warn!(
+                    local_member_id = %me,
+                    remote_peer_id = %id,
+                    %error,
+                    "failed hash kv request"
+                );
                 continue;
             }
-            if answer.compact_revision == own.compact_revision {
-                differing += 1;
-                tracing::warn!(
-                    local_member_id = %me,
-                    local_member_hash = own.hash,
-                    remote_peer_id = %id,
-                    remote_peer_hash = answer.hash,
-                    revision = own.hash_revision.get(),
-                    "found different hash values from remote peer"
-                );
-            } else {
-                tracing::warn!(
-                    local_member_id = %me,
-                    remote_peer_id = %id,
-                    "found different compact revision values from remote peer"
-                );
-            }
-        }
-        if differing > 0 {
-            return Err(format!("{me} found data inconsistency with peers"));
-        }
-        tracing::info!(
-            local_member_id = %me,
-            hash = own.hash,
-            "initial corruption checking passed; no corruption"
-        );
-        Ok(())
-    }
-
-    /// Fetches every peer's hash of the keys up to `revision`.
-    async fn peer_hashes(&self, revision: Revision) -> Vec<PeerHash> {
-        let cluster = self.cluster();
-        let mut asked = JoinSet::new();
-        for member in cluster.members().filter(|member| member.id != self.member_id()) {
-            let (server, id, urls) = (self.clone(), member.id, member.peer_urls.clone());
-            asked.spawn(async move {
-                let mut answer = Err(AskError::Unreachable("the member has no peer URL".to_owned()));
-                for url in &urls {
-                    let network = &server.shared.network;
-                    let asking =
-                        network.ask_hash_kv(url, server.cluster_id(), revision.to_wire(), ANSWER_LIMIT);
-                    answer = asking.await;
-                    if !matches!(answer, Err(AskError::Unreachable(_))) {
-                        break;
-                    }
-                }
-                PeerHash { id, answer }
-            });
-        }
-        asked.join_all().await
-    }
-
-    async fn raise_corrupt(&self, member: MemberId) {
-        tracing::error!(remote_peer_id = %member, "found data corruption; raising an alarm");
-        let request = AlarmRequest {
-            member_id: member.0,
-            action: AlarmAction::Activate as i32,
-            alarm: AlarmKind::Corrupt.to_wire(),
         };
-        if let Err(error) = self.propose(Command::Alarm(request)).await {
-            tracing::warn!(%error, "failed to raise the CORRUPT alarm");
+        if answer.hash == own.hash {
+            continue;
+        }
+        if answer.compact_revision == own.compact_revision {
+            differing += 1;
+            tracing::warn!(
+                local_member_id = %me,
+                local_member_hash = own.hash,
+                remote_peer_id = %id,
+                remote_peer_hash = answer.hash,
+                revision = own.hash_revision.get(),
+                "found different hash values from remote peer"
+            );
+        } else {
+            tracing::warn!(
+                local_member_id = %me,
+                remote_peer_id = %id,
+                "found different compact revision values from remote peer"
+            );
         }
     }
+    if differing > 0 {
+        return Err(format!("{me} found data inconsistency with peers"));
+    }
+    tracing::info!(
+        local_member_id = %me,
+        hash = own.hash,
+        "initial corruption checking passed; no corruption"
+    );
+    Ok(())
+}
 
-    /// Runs one periodic check and returns the corrupt members.
-    async fn compare_keys(&self) -> Result<BTreeSet<MemberId>, Error> {
-        let before = self.hash_kv(None).await?;
-        let peers = self.peer_hashes(before.hash_revision).await;
-        self.linearizable_view().await?;
-        let after = self.hash_kv(None).await?;
-        let mut corrupt = BTreeSet::new();
-        let is_same_state =
-            after.hash_revision == before.hash_revision && after.compact_revision == before.compact_revision;
-        if is_same_state && after.hash != before.hash {
-            corrupt.insert(self.member_id());
-        }
-        let number_of_peers_checked = peers.iter().filter(|peer| peer.answer.is_ok()).count();
-        for PeerHash { id, answer } in peers {
-            let Ok(answer) = answer else { continue };
-            // After the linearizable read above, no healthy peer's answer is ahead of this member.
-            let is_ahead =
-                answer.revision > after.revision || answer.compact_revision > after.compact_revision;
-            let differs = answer.compact_revision == before.compact_revision && answer.hash != before.hash;
-            if is_ahead || differs {
-                corrupt.insert(id);
+/// Fetches every peer's hash of the keys up to `revision`.
+async fn peer_hashes(server: &Server, local: &Local, revision: Revision) -> Vec<PeerHash> {
+    let cluster = server.cluster();
+    let mut asked = JoinSet::new();
+    for member in cluster.members().filter(|member| member.id != server.member_id()) {
+        let (network, cluster_id) = (local.network.clone(), local.cluster_id);
+        let (id, urls) = (member.id, member.peer_urls.clone());
+        asked.spawn(async move {
+            let mut answer = Err(AskError::Unreachable("the member has no peer URL".to_owned()));
+            for url in &urls {
+                let asking = network.ask_hash_kv(url, cluster_id, revision.to_wire(), ANSWER_LIMIT);
+                answer = asking.await;
+                if !matches!(answer, Err(AskError::Unreachable(_))) {
+                    break;
+                }
             }
-        }
-        tracing::info!(number_of_peers_checked, "finished peer corruption check");
-        Ok(corrupt)
+            PeerHash { id, answer }
+        });
+    }
+    asked.join_all().await
+}
+
+async fn raise_corrupt(server: &Server, member: MemberId) {
+    tracing::error!(remote_peer_id = %member, "found data corruption; raising an alarm");
+    let request = AlarmRequest {
+        member_id: member.0,
+        action: AlarmAction::Activate as i32,
+        alarm: AlarmKind::Corrupt.to_wire(),
+    };
+    if let Err(error) = server.propose(Command::Alarm(request)).await {
+        tracing::warn!(%error, "failed to raise the CORRUPT alarm");
     }
 }
 
+/// Runs one periodic check and returns the corrupt members.
+async fn compare_keys_once(server: &Server, local: &Local) -> Result<BTreeSet<MemberId>, Error> {
+    let before = server.hash_kv(None).await?;
+    let peers = peer_hashes(server, local, before.hash_revision).await;
+    server.linearizable_view().await?;
+    let after = server.hash_kv(None).await?;
+    let mut corrupt = BTreeSet::new();
+    let is_same_state =
+        after.hash_revision == before.hash_revision && after.compact_revision == before.compact_revision;
+    if is_same_state && after.hash != before.hash {
+        corrupt.insert(server.member_id());
+    }
+    let number_of_peers_checked = peers.iter().filter(|peer| peer.answer.is_ok()).count();
+    for PeerHash { id, answer } in peers {
+        let Ok(answer) = answer else { continue };
+        // After the linearizable read above, no healthy peer's answer is ahead of this member.
+        let is_ahead = answer.revision > after.revision || answer.compact_revision > after.compact_revision;
+        let differs = answer.compact_revision == before.compact_revision && answer.hash != before.hash;
+        if is_ahead || differs {
+            corrupt.insert(id);
+        }
+    }
+    tracing::info!(number_of_peers_checked, "finished peer corruption check");
+    Ok(corrupt)
+}
+
 /// Compares the members' keys every `--corrupt-check-time`, while this member leads.
-pub async fn compare_keys(server: Server) {
-    let Some(pause) = server.shared.config.corrupt_check_interval else { return };
+pub async fn compare_keys(server: Server, local: Arc<Local>) {
+    let Some(pause) = local.config.corrupt_check_interval else { return };
     tracing::info!(
         local_member_id = %server.member_id(),
         interval = golang::duration::format(pause),
@@ -163,10 +161,10 @@ pub async fn compare_keys(server: Server) {
         if !server.is_leader() {
             continue;
         }
-        match server.compare_keys().await {
+        match compare_keys_once(&server, &local).await {
             Ok(corrupt) => {
                 for member in corrupt {
-                    server.raise_corrupt(member).await;
+                    raise_corrupt(&server, member).await;
                 }
             }
             Err(error) => tracing::warn!(%error, "failed to check hash KV"),
@@ -176,8 +174,8 @@ pub async fn compare_keys(server: Server) {
 
 /// Compares the hashes that the members computed while compacting (feature gate `CompactHashCheck`). This
 /// needs no extra scan of the keys.
-pub async fn compare_compactions(server: Server) {
-    let Some(pause) = server.shared.config.compact_hash_check_interval else { return };
+pub async fn compare_compactions(server: Server, local: Arc<Local>, store: Arc<Store>) {
+    let Some(pause) = local.config.compact_hash_check_interval else { return };
     let mut ticks = interval(pause);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks.tick().await;
@@ -192,11 +190,11 @@ pub async fn compare_compactions(server: Server) {
             timeout = ?ANSWER_LIMIT,
             "starting compact hash check"
         );
-        let hashes = server.shared.compaction_hashes.lock().newer_than(compared);
+        let hashes = store.compaction_hashes.lock().newer_than(compared);
         let mut looked_at = 0;
         for own in hashes {
             looked_at += 1;
-            let peers = server.peer_hashes(own.revision).await;
+            let peers = peer_hashes(&server, &local, own.revision).await;
             let Some(verdict) = find_corrupt_members(server.member_id(), &own, &peers) else { continue };
             // A mismatch is compared again next time, so that a disarmed alarm comes back.
             if verdict.is_empty() {
@@ -209,7 +207,7 @@ pub async fn compare_compactions(server: Server) {
                 compared = own.revision;
             }
             for member in verdict {
-                server.raise_corrupt(member).await;
+                raise_corrupt(&server, member).await;
             }
             break;
         }

@@ -1,15 +1,18 @@
 //! Replicates the remaining time of leases, so that a new leader does not restart their full TTL.
 
+use std::sync::Arc;
+
 use apply::Command;
 use proto::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::requests::server::Server;
+use crate::state::shared::{Local, Store};
 use crate::tasks::lease_expiry::LEASE_INTERVAL;
 
 /// Proposes due checkpoints while this member leads, if the feature gate `LeaseCheckpoint` is on.
-pub async fn checkpoint_leases(server: Server) {
-    if server.shared.config.lease_checkpoint_interval.is_none() {
+pub async fn checkpoint_leases(server: Server, local: Arc<Local>, store: Arc<Store>) {
+    if local.config.lease_checkpoint_interval.is_none() {
         return;
     }
     let mut ticks = interval(LEASE_INTERVAL);
@@ -17,8 +20,7 @@ pub async fn checkpoint_leases(server: Server) {
     loop {
         ticks.tick().await;
         let term = server.raft().term();
-        let due =
-            server.shared.lessor.with_lock(|lessor| lessor.due_checkpoints(server.shared.clock.now())).await;
+        let due = store.lessor.with_lock(|lessor| lessor.due_checkpoints(local.clock.now())).await;
         if due.is_empty() {
             continue;
         }

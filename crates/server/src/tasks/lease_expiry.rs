@@ -1,5 +1,6 @@
 //! Revokes expired leases. Only the leader does this, and each revoke goes through the log.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use apply::Command;
@@ -11,6 +12,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::error::Error;
 use crate::requests::server::Server;
+use crate::state::shared::{Local, Store};
 
 /// How often leases are checked for expiry and due checkpoints. Source: etcd `server/lease/lessor.go`.
 pub const LEASE_INTERVAL: Duration = Duration::from_millis(500);
@@ -19,14 +21,13 @@ pub const LEASE_INTERVAL: Duration = Duration::from_millis(500);
 const REVOKES_MAX: usize = 16;
 
 /// Revokes expired leases while this member leads.
-pub async fn expire_leases(server: Server) {
+pub async fn expire_leases(server: Server, local: Arc<Local>, store: Arc<Store>) {
     let mut ticks = interval(LEASE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let term = server.raft().term();
-        let expired =
-            server.shared.lessor.with_lock(|lessor| lessor.expired(server.shared.clock.now())).await;
+        let expired = store.lessor.with_lock(|lessor| lessor.expired(local.clock.now())).await;
         if expired.is_empty() {
             continue;
         }
@@ -53,7 +54,7 @@ pub async fn expire_leases(server: Server) {
 async fn revoke_expired(server: Server, id: LeaseId, term: Term) {
     let revoke = Command::LeaseRevoke(LeaseRevokeRequest { id: id.0 });
     match server.as_root().propose_as_leader(term, revoke).await {
-        Ok(_) => server.shared.metrics.server.lease_expired.inc(),
+        Ok(_) => server.metrics().server.lease_expired.inc(),
         // A client has revoked it, or the next leader decides.
         Err(Error::LeaseNotFound | Error::NotLeader) => {}
         // The lease stays expired, so a later check retries.

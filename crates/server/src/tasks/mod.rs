@@ -1,8 +1,11 @@
-//! Tasks that a member runs on its own, beside client requests.
+//! Work that a member does on its own, beside client requests.
+//!
+//! A task waits for timers, peers and proposals on the runtime: see [`spawn`]. A worker computes or reads the disk
+//! at low priority: see [`workers`].
 
 mod auto_compaction;
 mod cluster_version;
-mod corruption;
+pub mod corruption;
 mod diagnosis;
 mod first_election;
 mod lease_checkpoints;
@@ -10,14 +13,17 @@ mod lease_expiry;
 mod publish;
 mod revision_times;
 mod space;
+mod usage;
 
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use crate::background::Worker;
 use crate::config::Maintenance;
 use crate::requests::server::Server;
+use crate::state::shared::Shared;
 
 impl Server {
     /// Publishes this member's attributes and waits until the cluster version is decided, or the member
@@ -26,7 +32,7 @@ impl Server {
         let mut stopping = self.stopping();
         let ready = async {
             publish::publish(self.clone()).await;
-            self.shared.space.ready_revision.get_or_init(|| self.view().revision());
+            self.note_ready();
             while self.cluster().version().is_none() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
@@ -36,23 +42,31 @@ impl Server {
             _ = stopping.wait_for(Option::is_some) => {}
         }
     }
+}
 
-    /// Spawns the member's tasks. Dropping the set aborts them.
-    pub fn start_tasks(&self, runtime: &Handle) -> JoinSet<()> {
-        let mut tasks = JoinSet::new();
-        tasks.spawn_on(lease_expiry::expire_leases(self.clone()), runtime);
-        tasks.spawn_on(lease_checkpoints::checkpoint_leases(self.clone()), runtime);
-        tasks.spawn_on(first_election::advance_election(self.clone()), runtime);
-        tasks.spawn_on(auto_compaction::compact_automatically(self.clone()), runtime);
-        tasks.spawn_on(corruption::compare_keys(self.clone()), runtime);
-        tasks.spawn_on(corruption::compare_compactions(self.clone()), runtime);
-        tasks.spawn_on(cluster_version::monitor_versions(self.clone()), runtime);
-        tasks.spawn_on(cluster_version::end_downgrade(self.clone()), runtime);
-        tasks.spawn_on(space::raise_alarm_when_wanted(self.clone()), runtime);
-        tasks.spawn_on(diagnosis::diagnose_periodically(self.clone()), runtime);
-        if self.config().maintenance == Maintenance::Auto {
-            tasks.spawn_on(space::follow_policy(self.clone()), runtime);
-        }
-        tasks
+/// Spawns the member's tasks. Dropping the set aborts them.
+pub fn spawn(server: &Server, shared: &Shared, runtime: &Handle) -> JoinSet<()> {
+    let (server, local) = (|| server.clone(), || shared.local.clone());
+    let (consensus, store, files) =
+        (|| shared.consensus.clone(), || shared.store.clone(), || shared.files.clone());
+    let mut tasks = JoinSet::new();
+    tasks.spawn_on(lease_expiry::expire_leases(server(), local(), store()), runtime);
+    tasks.spawn_on(lease_checkpoints::checkpoint_leases(server(), local(), store()), runtime);
+    tasks.spawn_on(first_election::advance_election(local(), consensus()), runtime);
+    tasks.spawn_on(auto_compaction::compact_automatically(server(), local()), runtime);
+    tasks.spawn_on(corruption::compare_keys(server(), local()), runtime);
+    tasks.spawn_on(corruption::compare_compactions(server(), local(), store()), runtime);
+    tasks.spawn_on(cluster_version::monitor_versions(server(), local(), consensus(), files()), runtime);
+    tasks.spawn_on(cluster_version::end_downgrade(server(), local()), runtime);
+    tasks.spawn_on(space::raise_alarm_when_wanted(server(), files()), runtime);
+    tasks.spawn_on(diagnosis::diagnose_periodically(server()), runtime);
+    if shared.local.config.maintenance == Maintenance::Auto {
+        tasks.spawn_on(space::follow_policy(server(), local(), files()), runtime);
     }
+    tasks
+}
+
+/// Returns the member's workers. A member gives each a thread, and the simulator runs their turns.
+pub fn workers(shared: &Shared) -> Vec<Box<dyn Worker>> {
+    vec![Box::new(usage::UsageWorker::new(shared.local.clone(), shared.store.clone()))]
 }

@@ -14,8 +14,8 @@ const RETRY: Duration = Duration::from_millis(100);
 
 /// Proposes this member's name and client URLs, retrying until they are applied or the member stops.
 pub async fn publish(server: Server) {
-    let config = &server.shared.config;
-    let member_id = server.shared.member_id;
+    let config = server.config();
+    let member_id = server.member_id();
     let local_member_attributes =
         format!("{{Name:{} ClientURLs:[{}]}}", config.name, config.advertise_client_urls.join(" "));
     loop {
@@ -30,7 +30,7 @@ pub async fn publish(server: Server) {
             Ok(_) => {
                 tracing::info!(
                     local_member_id = %member_id,
-                    cluster_id = %server.shared.cluster_id,
+                    cluster_id = %server.cluster_id(),
                     publish_timeout = ?config.request_timeout(),
                     local_member_attributes,
                     "published local member to cluster through raft"

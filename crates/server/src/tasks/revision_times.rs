@@ -5,27 +5,25 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use disk::{Disk, OpenMode};
 use space::Sample;
 
-use crate::stages::low_priority;
-use crate::state::shared::Shared;
+use crate::state::shared::Local;
 
 const FILE_NAME: &str = "revision-times";
 /// Several times the size of the policy's samples.
 const FILE_BYTES_MAX: usize = 64 << 10;
 
 /// Returns the saved samples up to the time and revision `now`, or `None` if there is no readable file.
-pub async fn load(shared: &Arc<Shared>, now: Sample) -> Option<Vec<Sample>> {
+pub async fn load(local: &Local, now: Sample) -> Option<Vec<Sample>> {
     let read = |disk: &dyn Disk, path: PathBuf| {
         let mut bytes = vec![0; FILE_BYTES_MAX];
         let len = disk.open(&path, OpenMode::ReadOnly)?.read_at(&mut bytes, 0)?;
         Ok(String::from_utf8_lossy(&bytes[..len]).into_owned())
     };
-    match with_file(shared, read).await {
+    match with_file(local, read).await {
         Ok(text) => Some(parse(&text, now)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => {
@@ -37,8 +35,8 @@ pub async fn load(shared: &Arc<Shared>, now: Sample) -> Option<Vec<Sample>> {
 
 /// Replaces or removes the file. `now` is the current time on the samples' clock. They are converted to the wall
 /// clock, which may have been adjusted since the member started.
-pub async fn save(shared: &Arc<Shared>, samples: Option<Vec<Sample>>, now: Duration) {
-    let wall_now = shared.clock.unix_time();
+pub async fn save(local: &Local, samples: Option<Vec<Sample>>, now: Duration) {
+    let wall_now = local.clock.unix_time();
     // Rounding up keeps a revision from seeming older than it is.
     let secs = move |time: Duration| (wall_now + time).saturating_sub(now).as_secs() + 1;
     let write = move |disk: &dyn Disk, path: PathBuf| {
@@ -50,22 +48,19 @@ pub async fn save(shared: &Arc<Shared>, samples: Option<Vec<Sample>>, now: Durat
         file.set_len(0)?;
         file.write_at(text.as_bytes(), 0)
     };
-    if let Err(error) = with_file(shared, write).await {
+    if let Err(error) = with_file(local, write).await {
         tracing::warn!(%error, "failed to update member/{FILE_NAME}; a restart may delay the compaction of a full store");
     }
 }
 
-/// Runs `work` on another thread, except in a simulation.
+/// Runs `work` in the background, because it blocks on the disk.
 async fn with_file<T: Send + 'static>(
-    shared: &Arc<Shared>,
+    local: &Local,
     work: impl FnOnce(&dyn Disk, PathBuf) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    let (disk, path) = (shared.disk.clone(), shared.config.data_dir.join("member").join(FILE_NAME));
+    let (disk, path) = (local.disk.clone(), local.config.data_dir.join("member").join(FILE_NAME));
     let work = move || work(disk.as_ref(), path);
-    if shared.clock.is_simulated() {
-        return work();
-    }
-    low_priority::run(FILE_NAME, work).await.map_err(io::Error::other)?
+    local.background.run(FILE_NAME, work).await.map_err(io::Error::other)?
 }
 
 /// Stops at the first line that is malformed, out of order or later than `now`.

@@ -1,5 +1,6 @@
 //! Drives the space policy: observes the member, and carries out the actions.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -14,17 +15,18 @@ use tokio::sync::oneshot;
 use super::revision_times;
 use crate::config::AutoCompaction;
 use crate::error::Error;
-use crate::network::AskError;
+use crate::network::{AskError, Network};
 use crate::requests::server::Server;
 use crate::state::inputs::BackendInput;
+use crate::state::shared::{Files, Local};
 use crate::state::space::COMPACT_REV_KEY;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Proposes the alarm on behalf of the apply stage, which cannot wait for a proposal.
 /// Requests during a proposal are merged into it.
-pub async fn raise_alarm_when_wanted(server: Server) {
-    let wanted = &server.shared.no_space_alarm_wanted;
+pub async fn raise_alarm_when_wanted(server: Server, files: Arc<Files>) {
+    let wanted = &files.no_space_alarm_wanted;
     let mut requests = wanted.subscribe();
     while requests.wait_for(|is_wanted| *is_wanted).await.is_ok() {
         server.raise_no_space().await;
@@ -32,61 +34,61 @@ pub async fn raise_alarm_when_wanted(server: Server) {
     }
 }
 
-pub async fn follow_policy(server: Server) {
-    let shared = &server.shared;
-    let epoch = shared.clock.unix_time().saturating_sub(shared.clock.elapsed());
-    let now = || epoch + shared.clock.elapsed();
-    let retention = match shared.config.auto_compaction {
+pub async fn follow_policy(server: Server, local: Arc<Local>, files: Arc<Files>) {
+    let epoch = local.clock.unix_time().saturating_sub(local.clock.elapsed());
+    let now = || epoch + local.clock.elapsed();
+    let retention = match local.config.auto_compaction {
         AutoCompaction::Off => Retention::default(),
         AutoCompaction::Periodic(time) => Retention { time, revisions: 0 },
         AutoCompaction::Revision(revisions) => Retention { time: Duration::ZERO, revisions },
     };
-    let saved = revision_times::load(shared, (now(), server.view().revision().get())).await;
+    let saved = revision_times::load(&local, (now(), server.view().revision().get())).await;
     let mut policy = Policy::new(retention, saved, now());
     // The backend holds the receiver while it makes an automatic copy. Dropping the sender cancels the copy.
     let mut copy: Option<oneshot::Sender<()>> = None;
     loop {
-        let peers = if policy.needs_peers() { ask_activities(&server).await } else { Vec::new() };
-        let mut seen = Observation { peers, ..observe(&server, now()) };
+        let peers =
+            if policy.needs_peers() { ask_activities(&server, &*local.network).await } else { Vec::new() };
+        let mut seen = Observation { peers, ..observe(&server, &files, now()) };
         seen.is_defragmenting |= copy.as_ref().is_some_and(|copy| !copy.is_closed());
         let actions = policy.decide(&seen);
-        *shared.space.activity.lock() = policy.activity();
+        *files.space.activity.lock() = policy.activity();
         for action in actions {
             match action {
                 Action::Disarm(member) => {
                     tracing::info!(member_id = %MemberId(member), "disarming a NOSPACE alarm that is not needed any more");
                     server.change_no_space(AlarmAction::Deactivate, MemberId(member)).await;
                 }
-                Action::HandOver => hand_over(&server).await,
+                Action::HandOver => hand_over(&server, &*local.network).await,
                 Action::Compact(revision) => compact(&server, revision.cast_signed()).await,
                 Action::Defragment => {
                     let (sender, wanted) = oneshot::channel();
-                    shared.to_backend.send(BackendInput::DefragmentAutomatically(wanted)).ok();
+                    files.to_backend.send(BackendInput::DefragmentAutomatically(wanted)).ok();
                     copy = Some(sender);
                 }
                 Action::CancelDefragmentation => copy = None,
-                Action::Save(samples) => revision_times::save(shared, samples, now()).await,
+                Action::Save(samples) => revision_times::save(&local, samples, now()).await,
             }
         }
         tokio::time::sleep(INTERVAL).await;
     }
 }
 
-fn observe(server: &Server, now: Duration) -> Observation {
-    let (shared, view, cluster) = (&server.shared, server.view(), server.cluster());
-    let alarms = shared.alarms.load().list(Some(AlarmKind::NoSpace));
-    let alarms: Vec<u64> = alarms.iter().map(|alarm| alarm.member.0).collect();
+fn observe(server: &Server, files: &Files, now: Duration) -> Observation {
+    let (view, cluster) = (server.view(), server.cluster());
+    let alarms = server.alarms().into_iter().filter(|alarm| alarm.kind == AlarmKind::NoSpace);
+    let alarms: Vec<u64> = alarms.map(|alarm| alarm.member.0).collect();
     let announcement =
         view.sizes().get(COMPACT_REV_KEY).and_then(|key| key.records().next()).map(|record| record.key);
     let announced = announcement.filter(|key| !key.tombstone).map(|key| key.revision.main);
-    let ready = *shared.space.ready_revision.get().unwrap_or(&Revision::MAX);
+    let ready = *files.space.ready_revision.get().unwrap_or(&Revision::MAX);
     Observation {
         now,
         member: server.member_id().0,
         leader: server.raft().leader().map(|leader| leader.0),
-        quota_bytes: shared.config.quota().map(i64::unsigned_abs),
-        level: shared.space.level(),
-        room: shared.space.room(),
+        quota_bytes: server.config().quota().map(i64::unsigned_abs),
+        level: files.space.level(),
+        room: files.space.room(),
         orphaned_alarms: alarms
             .iter()
             .copied()
@@ -96,16 +98,16 @@ fn observe(server: &Server, now: Duration) -> Observation {
         revision: view.revision().get(),
         compact_revision: view.compact_revision().map_or(0, Revision::get),
         apiserver_revision: announced.filter(|revision| *revision > ready).map_or(0, Revision::get),
-        is_compacting: shared.space.is_compacting.load(Ordering::Relaxed),
-        is_defragmenting: shared.file.is_defragmenting(),
+        is_compacting: files.space.is_compacting.load(Ordering::Relaxed),
+        is_defragmenting: files.database.is_defragmenting(),
         peers: Vec::new(),
     }
 }
 
 /// Leaves out the members that give no answer, such as Go's etcd.
-async fn ask_activities(server: &Server) -> Vec<(u64, Activity)> {
-    let (network, cluster, mut answers) = (&server.shared.network, server.cluster(), Vec::new());
-    for member in cluster.members().filter(|member| is_connected(server, member.id)) {
+async fn ask_activities(server: &Server, network: &dyn Network) -> Vec<(u64, Activity)> {
+    let (cluster, mut answers) = (server.cluster(), Vec::new());
+    for member in cluster.members().filter(|member| is_connected(server, network, member.id)) {
         for url in &member.peer_urls {
             if let Ok(activity) = network.ask_activity(url, server.config().election_timeout).await {
                 answers.push((member.id.0, activity));
@@ -116,15 +118,15 @@ async fn ask_activities(server: &Server) -> Vec<(u64, Activity)> {
     answers
 }
 
-fn is_connected(server: &Server, id: MemberId) -> bool {
-    id != server.member_id() && server.shared.network.active_for(id).is_some()
+fn is_connected(server: &Server, network: &dyn Network, id: MemberId) -> bool {
+    id != server.member_id() && network.active_for(id).is_some()
 }
 
 /// Chooses the voter with room that has been connected the longest. Go's etcd is taken to have room.
-async fn hand_over(server: &Server) {
-    let (network, cluster) = (&server.shared.network, server.cluster());
+async fn hand_over(server: &Server, network: &dyn Network) {
+    let cluster = server.cluster();
     let mut voters: Vec<_> =
-        cluster.members().filter(|it| !it.is_learner && is_connected(server, it.id)).collect();
+        cluster.members().filter(|it| !it.is_learner && is_connected(server, network, it.id)).collect();
     voters.sort_by_cached_key(|voter| network.active_for(voter.id));
     for voter in voters.into_iter().rev() {
         for url in &voter.peer_urls {

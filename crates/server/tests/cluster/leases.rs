@@ -69,7 +69,7 @@ fn start_member(wires: &Wires, n: usize) -> Server {
     let starting = std::thread::spawn(move || Stages::assemble(config, environment, &runtime));
     let (server, mut stages) = starting.join().expect("no panic").expect("it starts");
     wires.join(&url(n), &server);
-    server.start_tasks(&Handle::current()).detach_all();
+    stages.start_tasks(&Handle::current()).detach_all();
     stages.begin();
     tokio::spawn(async move {
         while Stage::ALL.into_iter().all(|stage| stages.turn(stage)) {

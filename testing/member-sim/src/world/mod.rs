@@ -221,6 +221,12 @@ impl World {
     async fn advance_time(&mut self, time: Duration) {
         self.clock.advance(time);
         tokio::time::advance(time).await;
+        let now = self.clock.elapsed();
+        for slot in self.slots.iter_mut().filter(|slot| slot.paused_until <= now) {
+            if let Some(process) = &mut slot.process {
+                process.turn_workers();
+            }
+        }
     }
 
     // --- members ---

@@ -144,6 +144,15 @@ impl Script {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_usage_worker_runs_in_simulated_time() {
+    let mut script = Script::start(&[Maintenance::Auto]).await;
+    assert_eq!(script.put("counted").await, Ok(()));
+    script.wait(2).await;
+    let server = script.server(0);
+    assert_eq!(server.usage().unwrap().revision, server.view().revision());
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_reserve_refuses_only_new_keys() {
     let mut script = Script::start(&[Maintenance::Auto]).await;
     script.fill(|number| format!("k{number}")).await;

@@ -61,7 +61,7 @@ impl ApplyStage {
     /// Applies the change to the member list. The inner error means that the change was rejected.
     fn change_members(&mut self, change: &ConfChangeV2) -> Result<Result<(), Error>, apply::Fatal> {
         let Some((id, member_change)) = member_change(change)? else { return Ok(Ok(())) };
-        let max_learners = self.shared.config.max_learners;
+        let max_learners = self.shared.local.config.max_learners;
         if let Err(reason) = self.state.cluster.validate(&member_change, max_learners) {
             tracing::warn!(%reason, member_id = %id, "a committed membership change does not apply");
             return Ok(Err(reason.into()));
@@ -81,14 +81,14 @@ impl ApplyStage {
         let [single] = change.changes[..] else { return };
         let id = MemberId(single.node_id);
         match self.state.cluster.member(id) {
-            Some(member) => self.shared.note_peer(member),
+            Some(member) => self.shared.local.note_peer(member),
             None => self.forget_member(id),
         }
     }
 
     /// Logs a change that is about to be applied to the member list.
     fn log_member_change(&self, id: MemberId, change: &MemberChange) {
-        let (cluster_id, local_member_id) = (self.shared.cluster_id, self.shared.member_id);
+        let (cluster_id, local_member_id) = (self.shared.local.cluster_id, self.shared.local.member_id);
         let before = self.state.cluster.member(id);
         let was_learner = before.is_some_and(|member| member.is_learner);
         match change {
@@ -126,12 +126,12 @@ impl ApplyStage {
     }
 
     fn forget_member(&self, id: MemberId) {
-        let shared = &self.shared;
-        shared.forget_peer(id);
-        if id != shared.member_id {
+        let local = &self.shared.local;
+        local.forget_peer(id);
+        if id != local.member_id {
             return;
         }
-        let removed = shared.clone();
+        let removed = local.clone();
         self.runtime.spawn(async move {
             tokio::time::sleep(REMOVED_LINGERS).await;
             removed.stop_as_removed();

@@ -11,9 +11,9 @@ use mvcc::IndexCompactionState;
 use raft::Snapshot;
 
 use super::ApplyStage;
+use crate::background::DutyCycle;
 use crate::error::Error;
 use crate::stages::apply::old_members::corrections;
-use crate::stages::low_priority;
 use crate::state::inputs::{BackendInput, Installed, RaftInput, Restored};
 
 /// An installation that is running on other threads.
@@ -50,9 +50,9 @@ impl ApplyStage {
             current_snapshot_index = self.snapshot_index.0,
             "applying snapshot"
         );
-        self.shared.metrics.server.snapshot_apply_in_progress.inc();
+        self.shared.local.metrics.server.snapshot_apply_in_progress.inc();
         let (done, installed) = bounded(1);
-        self.shared.to_backend.send(BackendInput::Install { index, done }).ok();
+        self.shared.files.to_backend.send(BackendInput::Install { index, done }).ok();
         self.installing = Some(Installing { snapshot, installed });
     }
 
@@ -75,48 +75,48 @@ impl ApplyStage {
         let shared = self.shared.clone();
         self.corrections = corrections(&mut state.cluster, storage_version, &snapshot);
         let members_before: Vec<_> = self.state.cluster.members().map(|member| member.id).collect();
-        shared.publish_auth(&state.auth);
+        self.publish_auth(&state.auth);
         let old = self.state.replace_with(state);
         self.free(old);
-        shared.space.count_tombstones(&shared.views.load());
+        shared.files.space.count_tombstones(&shared.store.views.load());
         // The leader may have sent its file in the middle of a compaction.
         self.index_compaction = IndexCompactionState::Unfinished;
-        *shared.lessor.lock() = lessor;
-        shared.alarms.store(Arc::new(self.state.alarms.clone()));
-        shared.publish_cluster(&self.state.cluster);
-        shared.storage_version.store(storage_version.map(Arc::new));
-        *shared.compaction_hashes.lock() = Default::default();
+        *shared.store.lessor.lock() = lessor;
+        shared.store.alarms.store(Arc::new(self.state.alarms.clone()));
+        shared.consensus.publish_cluster(&self.state.cluster);
+        shared.files.storage_version.store(storage_version.map(Arc::new));
+        *shared.store.compaction_hashes.lock() = Default::default();
         for id in members_before {
             if self.state.cluster.member(id).is_none() {
-                shared.forget_peer(id);
+                shared.local.forget_peer(id);
             }
         }
         for member in self.state.cluster.members() {
-            shared.note_peer(member);
+            shared.local.note_peer(member);
         }
         // A joining member may be connected to peers that were removed before the snapshot was taken.
         for id in self.state.cluster.removed() {
-            shared.network.remove_peer(id);
+            shared.local.network.remove_peer(id);
         }
 
         self.applied = applied;
         self.snapshot_index = snapshot.index();
         self.conf_state = snapshot.metadata.conf_state.clone();
         let revision = self.state.store.revision();
-        shared.hub.restore(revision);
-        shared.raft.set_applied(applied.index, applied.term);
-        shared.to_backend.send(BackendInput::Installed { unfinished_compaction }).ok();
+        shared.store.hub.restore(revision);
+        shared.consensus.raft.set_applied(applied.index, applied.term);
+        shared.files.to_backend.send(BackendInput::Installed { unfinished_compaction }).ok();
         // The snapshot replaces the log entries, so this member cannot know whether its pending proposals
         // were committed. Fail them now instead of letting them time out.
-        shared.waiters.answer_older(applied.term, &Err(Error::TimeoutLeaderFailure));
-        let begun = shared.snapshot_begun.load(Ordering::Relaxed);
-        shared.waiters.answer_before(begun, &Err(Error::Timeout));
-        shared.apply_waiters.reached(applied.index);
+        shared.in_flight.waiters.answer_older(applied.term, &Err(Error::TimeoutLeaderFailure));
+        let begun = shared.in_flight.snapshot_begun.load(Ordering::Relaxed);
+        shared.in_flight.waiters.answer_before(begun, &Err(Error::Timeout));
+        shared.in_flight.apply_waiters.reached(applied.index);
         self.to_raft
             .send(RaftInput::Applied { index: snapshot.index(), conf_state: self.conf_state.clone() })
             .ok();
-        shared.metrics.server.snapshot_apply_in_progress.dec();
-        let view = shared.views.load();
+        shared.local.metrics.server.snapshot_apply_in_progress.dec();
+        let view = shared.store.views.load();
         self.note_metrics(view.revision().to_wire(), view.key_count());
         tracing::info!(
             applied_index = applied.index.0,
@@ -130,11 +130,9 @@ impl ApplyStage {
         Ok(())
     }
 
-    /// Drops the old store on another thread, because freeing millions of keys would delay the next entries.
+    /// Drops the old store in the background, because freeing millions of keys would delay the next entries.
     fn free(&self, old: mvcc::Store) {
-        if !self.shared.clock.is_simulated()
-            && let Err(error) = low_priority::spawn("free", move || drop(old))
-        {
+        if let Err(error) = self.shared.local.background.start("free", DutyCycle::Full, move |_| drop(old)) {
             tracing::warn!(%error, "failed to start a thread to free the state that a snapshot replaced");
         }
     }

@@ -21,13 +21,13 @@ use raft::{ConfState, Entry, EntryKind, Index, Term};
 use storage::{Applied, Bucket, SCHEDULED_COMPACT, Write, v2_store};
 use tokio::runtime::Handle;
 
+use crate::background::DutyCycle;
 use crate::error::Error;
 use crate::stages::commit_notices::CommitNotices;
-use crate::stages::low_priority::Throttle;
 use crate::state::failure::FailureKind;
-use crate::state::inlet::{Inlet, TakesTurns};
+use crate::state::inlet::{Flow, Inlet, TakesTurns};
 use crate::state::inputs::{ApplyInput, BackendInput, Batch, Installed, RaftInput, Unfolded};
-use crate::state::shared::{Flow, Shared};
+use crate::state::shared::Shared;
 use crate::state::version::own_version;
 use install::Installing;
 
@@ -135,7 +135,7 @@ impl TakesTurns for ApplyStage {
                     } else {
                         entries.extend(more);
                     }
-                    self.notices.enqueue(notices, self.shared.clock.elapsed());
+                    self.notices.enqueue(notices, self.shared.local.clock.elapsed());
                 }
                 // Later entries stay in the queue until the snapshot is installed.
                 Ok(ApplyInput::Snapshot(received)) => {
@@ -150,7 +150,7 @@ impl TakesTurns for ApplyStage {
             }
         }
         if let Err(error) = self.apply_batch(entries) {
-            self.shared.fail(FailureKind::Apply, format!("apply: {error}"));
+            self.shared.local.fail(FailureKind::Apply, format!("apply: {error}"));
             return Flow::Stop;
         }
         self.send_notices();
@@ -165,10 +165,10 @@ impl TakesTurns for ApplyStage {
         match (&self.installing, self.index_compaction) {
             (Some(_), _) => Some(INSTALLATION_POLL),
             (None, IndexCompactionState::Unfinished) if self.awaited_plan.strong_count() > 0 => {
-                self.notices.due_in(self.shared.clock.elapsed()).or(Some(PLAN_POLL))
+                self.notices.due_in(self.shared.local.clock.elapsed()).or(Some(PLAN_POLL))
             }
             (None, IndexCompactionState::Unfinished) => Some(INDEX_PAUSE),
-            (None, IndexCompactionState::Done) => self.notices.due_in(self.shared.clock.elapsed()),
+            (None, IndexCompactionState::Done) => self.notices.due_in(self.shared.local.clock.elapsed()),
         }
     }
 
@@ -184,7 +184,7 @@ impl ApplyStage {
         runtime: Handle,
         start: Start,
     ) -> ApplyStage {
-        shared.space.count_tombstones(&shared.views.load());
+        shared.files.space.count_tombstones(&shared.store.views.load());
         let is_below_its_release =
             state.cluster.version().is_some_and(|version| version < own_version().without_patch());
         ApplyStage {
@@ -213,9 +213,11 @@ impl ApplyStage {
     }
 
     fn send_notices(&mut self) {
-        let due = self.notices.take_due(self.shared.raft.sent_commit(), self.shared.clock.elapsed());
+        let due = self
+            .notices
+            .take_due(self.shared.consensus.raft.sent_commit(), self.shared.local.clock.elapsed());
         if !due.is_empty() {
-            self.shared.network.send(due);
+            self.shared.local.network.send(due);
         }
     }
 
@@ -224,6 +226,7 @@ impl ApplyStage {
             Ok(()) => Flow::Continue,
             Err(error) => {
                 self.shared
+                    .local
                     .fail(FailureKind::Snapshot, format!("install a snapshot from the leader: {error}"));
                 Flow::Stop
             }
@@ -237,7 +240,7 @@ impl ApplyStage {
         let started = Instant::now();
         self.index_compaction = self.state.store.compact_index(INDEX_SLICE);
         let millis = started.elapsed().as_secs_f64() * 1000.0;
-        self.shared.metrics.mvcc.index_compaction_pause.observe(millis);
+        self.shared.local.metrics.mvcc.index_compaction_pause.observe(millis);
     }
 
     fn apply_batch(&mut self, entries: Vec<Entry>) -> Result<(), Fatal> {
@@ -245,17 +248,19 @@ impl ApplyStage {
             return Ok(());
         }
         let term_before = self.applied.term;
-        let mut throttle = self.is_far_behind().then(Throttle::begin);
+        let mut pace = self.is_far_behind().then(|| self.shared.local.background.pace(DutyCycle::THROTTLED));
         let mut bytes = 0;
         for entry in entries {
             let entry_bytes = entry.data.len() + ENTRY_OVERHEAD_BYTES;
             self.unreported_bytes += entry_bytes;
             bytes += entry_bytes as u64;
             self.apply_entry(entry)?;
-            throttle.as_mut().map(Throttle::sleep_when_due);
+            if let Some(pace) = &mut pace {
+                pace.after_unstoppable_step();
+            }
         }
         // Checked here and not after an installation: a received file may be ahead of raft's commit index.
-        let (applied, committed) = (self.applied.index, self.shared.raft.committed());
+        let (applied, committed) = (self.applied.index, self.shared.consensus.raft.committed());
         assert!(applied <= committed, "applied index {applied} is past the commit index {committed}");
         self.publish(bytes)?;
         if self.applied.term > term_before {
@@ -266,16 +271,13 @@ impl ApplyStage {
         Ok(())
     }
 
-    /// Blocks while too many applied bytes are not yet folded. A simulation must not block, because the
-    /// backend runs on the same thread.
+    /// Blocks while too many applied bytes are not yet folded.
     fn wait_for_backend(&self) {
         let shared = &self.shared;
-        while shared.file.unfolded_bytes() > UNFOLDED_BYTES_MAX
-            && !shared.clock.is_simulated()
-            && shared.stop.borrow().is_none()
-        {
-            std::thread::sleep(UNFOLDED_POLL);
-        }
+        shared.local.background.wait_while(UNFOLDED_POLL, || {
+            shared.files.database.unfolded_bytes() > UNFOLDED_BYTES_MAX
+                && shared.local.stop.borrow().is_none()
+        });
     }
 
     /// Returns whether this is a follower that is catching up after a restart or a snapshot. It is throttled
@@ -283,8 +285,8 @@ impl ApplyStage {
     /// it.
     fn is_far_behind(&self) -> bool {
         let shared = &self.shared;
-        let behind = shared.raft.committed().distance_from(self.applied.index);
-        behind > FAR_BEHIND && !shared.is_leader() && !shared.is_alone() && !shared.clock.is_simulated()
+        let behind = shared.consensus.raft.committed().distance_from(self.applied.index);
+        behind > FAR_BEHIND && !shared.consensus.is_leader() && !shared.consensus.is_alone()
     }
 
     /// Fails the pending proposals of earlier terms, so that their clients need not wait for a timeout.
@@ -293,7 +295,7 @@ impl ApplyStage {
     /// unanswered is therefore lost, unless a forwarded copy of it is still in transit.
     fn give_up_older_proposals(&self) {
         let term = self.applied.term;
-        let lost = self.shared.waiters.answer_older(term, &Err(Error::TimeoutLeaderFailure));
+        let lost = self.shared.in_flight.waiters.answer_older(term, &Err(Error::TimeoutLeaderFailure));
         if lost > 0 {
             tracing::info!(
                 term = term.0,
@@ -321,9 +323,12 @@ impl ApplyStage {
     /// Promotes the lessor if this member leads in `term`. From then on it decides when leases expire.
     fn promote_lessor_if_leader(&mut self, term: Term) {
         // Check under the lock: the raft stage publishes a loss of leadership before it demotes the lessor.
-        let mut lessor = self.shared.lessor.lock();
-        if self.shared.is_leader() && self.shared.raft.term() == term && !lessor.is_primary() {
-            lessor.promote(self.shared.clock.now(), self.shared.config.election_timeout);
+        let mut lessor = self.shared.store.lessor.lock();
+        if self.shared.consensus.is_leader()
+            && self.shared.consensus.raft.term() == term
+            && !lessor.is_primary()
+        {
+            lessor.promote(self.shared.local.clock.now(), self.shared.local.config.election_timeout);
         }
     }
 
@@ -332,7 +337,7 @@ impl ApplyStage {
     fn publish(&mut self, bytes: u64) -> Result<(), Fatal> {
         let effects = self.state.take_effects();
         if effects.auth_changed {
-            self.shared.publish_auth(&self.state.auth);
+            self.publish_auth(&self.state.auth);
         }
         let chunk = self.state.store.publish();
         if let Some(plan) = &effects.compaction {
@@ -343,9 +348,9 @@ impl ApplyStage {
             }
             self.index_compaction = IndexCompactionState::Unfinished;
         }
-        let view = self.shared.views.load();
+        let view = self.shared.store.views.load();
         self.publish_side_state(&effects);
-        self.shared.hub.publish(&*view, &effects.changes).map_err(|error| match error {
+        self.shared.store.hub.publish(&*view, &effects.changes).map_err(|error| match error {
             MvccError::Source(error) => Fatal::File(error),
             other => unreachable!("publishing reads no given revision: {other}"),
         })?;
@@ -353,24 +358,24 @@ impl ApplyStage {
         let conf_state = configured.then(|| self.conf_state.clone());
         let unreadable = self.take_obsolete_v2_index();
         let batch = Batch {
-            unfolded: Some(Unfolded::new(&self.shared, bytes, chunk.as_deref())),
+            unfolded: Some(Unfolded::new(&self.shared.files, bytes, chunk.as_deref())),
             chunk,
             writes: self.corrections.drain(..).chain(effects.writes.into_iter().map(file_write)).collect(),
             applied: self.applied,
             conf_state,
             compaction: effects.compaction,
         };
-        self.shared.batches_to_backend.send(batch).ok();
+        self.shared.files.batches_to_backend.send(batch).ok();
         // After the batch is sent: a caller that sees this index may rely on the backend having the batch.
-        self.shared.raft.set_applied(self.applied.index, self.applied.term);
+        self.shared.consensus.raft.set_applied(self.applied.index, self.applied.term);
         if let Some(index) = unreadable {
             let (applied, conf_state) = (self.applied.index, self.conf_state.clone());
             self.to_raft.send(RaftInput::ForgetLog { index, applied, conf_state }).ok();
         }
         for (id, answer) in self.answers.drain(..) {
-            self.shared.waiters.answer(id, answer);
+            self.shared.in_flight.waiters.answer(id, answer);
         }
-        self.shared.apply_waiters.reached(self.applied.index);
+        self.shared.in_flight.apply_waiters.reached(self.applied.index);
         self.report_applied();
         self.note_metrics(view.revision().to_wire(), view.key_count());
         Ok(())
@@ -382,7 +387,7 @@ impl ApplyStage {
     /// happens at once if raft is waiting: to release a large entry, to accept a configuration change, or to
     /// start an election.
     fn report_applied(&mut self) {
-        let raft = &self.shared.raft;
+        let raft = &self.shared.consensus.raft;
         let is_awaited =
             std::mem::take(&mut self.raft_waits) || raft.waits_for_applied() || raft.leader().is_none();
         if !is_awaited && self.unreported_bytes < UNREPORTED_BYTES_MAX {
@@ -404,22 +409,28 @@ impl ApplyStage {
         Some(last)
     }
 
+    fn publish_auth(&self, auth: &auth::Store) {
+        self.shared.local.metrics.server.auth_revision.set(auth.revision() as i64);
+        self.shared.accounts.auth.store(Arc::new(auth.clone()));
+    }
+
     fn publish_side_state(&mut self, effects: &Effects) {
         if effects.alarms_changed {
-            self.shared.alarms.store(Arc::new(self.state.alarms.clone()));
+            self.shared.store.alarms.store(Arc::new(self.state.alarms.clone()));
         }
         if effects.cluster_changed {
-            let (before, now) = (self.shared.cluster.load().version(), self.state.cluster.version());
+            let (before, now) =
+                (self.shared.consensus.cluster.load().version(), self.state.cluster.version());
             if now < before {
                 // The log after the last snapshot must hold nothing that the older release cannot read.
                 tracing::info!("Cluster version downgrade detected, forcing snapshot");
                 self.snapshot_is_forced = true;
             }
-            self.shared.publish_cluster(&self.state.cluster);
+            self.shared.consensus.publish_cluster(&self.state.cluster);
         }
         let put_bytes: usize = effects.changes.iter().map(put_bytes).sum();
-        self.shared.metrics.mvcc.total_put_size.add(put_bytes as f64);
-        let metrics = &self.shared.metrics.lease;
+        self.shared.local.metrics.mvcc.total_put_size.add(put_bytes as f64);
+        let metrics = &self.shared.local.metrics.lease;
         for ttl_secs in &effects.granted_ttls_secs {
             metrics.granted.inc();
             metrics.ttl.observe(*ttl_secs as f64);
@@ -428,7 +439,7 @@ impl ApplyStage {
     }
 
     fn note_metrics(&self, revision: i64, keys: usize) {
-        let metrics = &self.shared.metrics;
+        let metrics = &self.shared.local.metrics;
         metrics.server.proposals_applied.set(self.applied.index.0 as i64);
         metrics.mvcc.current_revision.set(revision);
         metrics.mvcc.keys.set(keys as i64);
@@ -438,16 +449,16 @@ impl ApplyStage {
 
     /// Starts a checkpoint after more than `--snapshot-count` entries, or if one is forced.
     fn checkpoint_when_due(&mut self) {
-        let is_due = self.applied.index > self.snapshot_index.plus(self.shared.config.snapshot_count);
+        let is_due = self.applied.index > self.snapshot_index.plus(self.shared.local.config.snapshot_count);
         let is_forced = std::mem::take(&mut self.snapshot_is_forced);
         if !is_due && !is_forced {
             return;
         }
         tracing::info!(
-            local_member_id = %self.shared.member_id,
+            local_member_id = %self.shared.local.member_id,
             local_member_applied_index = self.applied.index.0,
             local_member_snapshot_index = self.snapshot_index.0,
-            local_member_snapshot_count = self.shared.config.snapshot_count,
+            local_member_snapshot_count = self.shared.local.config.snapshot_count,
             snapshot_forced = is_forced,
             "triggering snapshot"
         );
@@ -457,7 +468,7 @@ impl ApplyStage {
             conf_state: self.conf_state.clone(),
             v2_store: v2_store::dump(&self.state.cluster, self.applied.index),
         };
-        self.shared.to_backend.send(checkpoint).ok();
+        self.shared.files.to_backend.send(checkpoint).ok();
         let (index, conf_state) = (self.applied.index, self.conf_state.clone());
         self.to_raft.send(RaftInput::Checkpoint { index, conf_state }).ok();
     }

@@ -24,7 +24,7 @@ impl ApplyStage {
             self.last_v2_request = Some(index);
         }
         let Request { id, caller, command } = Request::decode(data).map_err(Fatal::Command)?;
-        let awaited = self.shared.waiters.is_awaited(id);
+        let awaited = self.shared.in_flight.waiters.is_awaited(id);
         let name = command.name();
         let alarm_action = match &command {
             Command::Alarm(request) => AlarmAction::try_from(request.action).ok(),
@@ -32,29 +32,30 @@ impl ApplyStage {
         };
         let token_change = TokenChange::of(&command, index);
         let auth_change = AuthChange::of(&command, &self.state.auth);
-        let over_quota = !quota::has_room(&self.shared, quota::cost(&command));
+        let over_quota =
+            !quota::has_room(&self.shared.local.config, &self.shared.files, quota::cost(&command));
         let answer = if awaited { Answer::Wanted } else { Answer::Unwanted };
         let applied = {
-            let mut lessor = self.shared.lessor.lock();
+            let mut lessor = self.shared.store.lessor.lock();
             let applied = self.state.apply(&mut lessor, &caller, command, answer)?;
             if let Ok(Outcome::LeaseGrant { .. }) = applied {
-                lessor.start_granted(self.shared.clock.now());
+                lessor.start_granted(self.shared.local.clock.now());
             }
             applied
         };
         if let Ok(outcome) = &applied {
             self.count(outcome, alarm_action);
             if let Some(change) = token_change {
-                self.shared.tokens.apply(change, &self.shared.clock);
+                self.shared.accounts.tokens.apply(change, &self.shared.local.clock);
             }
             auth_change.inspect(|change| change.log(&self.state.auth));
         }
         let success = if applied.is_ok() { "true" } else { "false" };
-        let metrics = &self.shared.metrics.server;
+        let metrics = &self.shared.local.metrics.server;
         let took = started.elapsed();
         metrics.apply_duration.with_label_values(&["v3", name, success]).observe(took.as_secs_f64());
         // Timed per request, because a healthy batch of thousands of requests may exceed the limit.
-        self.shared.warn_when_slow(took, "", || (name.to_owned(), None));
+        self.shared.local.warn_when_slow(took, "", || (name.to_owned(), None));
         let applied = applied.map_err(answer_error);
         // Compat: etcd does not count a compacted revision as a failure.
         if let Err(error) = &applied
@@ -66,6 +67,7 @@ impl ApplyStage {
         // own quota, also for writes proposed elsewhere.
         if over_quota && applied.is_ok() {
             self.shared
+                .files
                 .no_space_alarm_wanted
                 .send_if_modified(|is_wanted| !std::mem::replace(is_wanted, true));
         }
@@ -81,7 +83,7 @@ impl ApplyStage {
     }
 
     fn count(&self, outcome: &Outcome, alarm_action: Option<AlarmAction>) {
-        let metrics = &self.shared.metrics.mvcc;
+        let metrics = &self.shared.local.metrics.mvcc;
         match outcome {
             Outcome::Range(_) => metrics.range.inc(),
             Outcome::Put(_) => metrics.put.inc(),
@@ -95,10 +97,10 @@ impl ApplyStage {
                 self.count_operations(&Operations { deletes: *deletes, ..Operations::default() });
             }
             Outcome::Alarm(alarms) => {
-                let is_automatic = self.shared.config.maintenance == Maintenance::Auto;
+                let is_automatic = self.shared.local.config.maintenance == Maintenance::Auto;
                 for alarm in alarms {
                     let labels = [&alarm.member.to_string()[..], alarm.kind.name()];
-                    let gauge = self.shared.metrics.server.alarms.with_label_values(&labels);
+                    let gauge = self.shared.local.metrics.server.alarms.with_label_values(&labels);
                     match alarm_action {
                         // Compat: counted even if the alarm was already active.
                         Some(AlarmAction::Activate) => gauge.inc(),
@@ -119,7 +121,7 @@ impl ApplyStage {
 
     /// Counts the operations of one transaction. Compat: a single operation does not count as a transaction.
     fn count_operations(&self, Operations { ranges, puts, deletes }: &Operations) {
-        let metrics = &self.shared.metrics.mvcc;
+        let metrics = &self.shared.local.metrics.mvcc;
         metrics.range.inc_by(*ranges);
         metrics.put.inc_by(*puts);
         metrics.delete.inc_by(*deletes);

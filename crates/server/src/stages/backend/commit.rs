@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use bolt::{CommitPhase, WriteTx};
 
-use crate::state::shared::Shared;
+use crate::state::metrics::DiskMetrics;
+use crate::state::slow_syncs::SlowSyncs;
 
 /// Commits `tx`, and records the duration of the commit and of each of its phases.
-pub fn measured(tx: WriteTx, shared: &Shared) -> bolt::Result<()> {
-    let metrics = &shared.metrics.disk;
+pub fn measured(tx: WriteTx, metrics: &DiskMetrics, syncs: &SlowSyncs) -> bolt::Result<()> {
     let started = Instant::now();
     let [mut rebalance, mut spill, mut write] = [Duration::ZERO; 3];
     let mut phase_started = started;
@@ -18,11 +18,11 @@ pub fn measured(tx: WriteTx, shared: &Shared) -> bolt::Result<()> {
             CommitPhase::Spill => &mut spill,
             // The disk is judged by the sync of the meta page alone, because the first sync grows with the batch.
             CommitPhase::WritePages => {
-                shared.database_syncs.begin();
+                syncs.begin();
                 &mut write
             }
             CommitPhase::WriteMeta => {
-                shared.database_syncs.finish();
+                syncs.finish();
                 &mut write
             }
         };

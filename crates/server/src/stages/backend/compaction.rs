@@ -1,17 +1,17 @@
 //! Deletes compacted records from the database file, one slice at a time.
 
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use golang::number::human_bytes;
 use mvcc::{CompactionJob, CompactionPlan, Revision, compact_revision_to_bytes};
 use storage::{Bucket, Buckets, FINISHED_COMPACT, Write};
 
-use super::{BackendStage, commit};
-use crate::stages::low_priority::{self, Throttle};
+use super::{BackendStage, commit, maintenance_duty_cycle};
+use crate::background::Job;
+use crate::state::clock::Clock;
 use crate::state::failure::FailureKind;
-use crate::state::shared::Shared;
+use crate::state::shared::{Files, Local, Store};
 
 /// A running compaction.
 pub struct Compaction {
@@ -26,7 +26,7 @@ pub struct Compaction {
 enum Step {
     /// The records up to the compact revision are hashed before any is deleted. The corruption check compares
     /// this hash, which cannot be computed afterwards.
-    Hashing(JoinHandle<CompactionJob>),
+    Hashing(Job<CompactionJob>),
     Deleting(CompactionJob),
 }
 
@@ -35,8 +35,8 @@ const HASH_POLL: Duration = Duration::from_millis(5);
 
 impl Compaction {
     /// Resumes an interrupted compaction. Skips the hash, because some records are already deleted.
-    pub fn resume(plan: CompactionPlan, shared: &Shared) -> Compaction {
-        let now = shared.clock.elapsed();
+    pub fn resume(plan: CompactionPlan, clock: &Clock) -> Compaction {
+        let now = clock.elapsed();
         Compaction {
             revision: plan.revision(),
             step: Step::Deleting(plan.into_job()),
@@ -46,15 +46,14 @@ impl Compaction {
         }
     }
 
-    fn begin(plan: CompactionPlan, shared: Arc<Shared>) -> Compaction {
-        let now = shared.clock.elapsed();
+    fn begin(plan: CompactionPlan, local: Arc<Local>, store: Arc<Store>, files: &Arc<Files>) -> Compaction {
+        let now = local.clock.elapsed();
         let revision = plan.revision();
-        let view = shared.views.load();
-        let hasher = low_priority::spawn_with("hash", plan, move |plan| {
+        let view = store.views.load();
+        let (background, duty_cycle) = (local.background, maintenance_duty_cycle(files));
+        let hasher = background.start_with("hash", duty_cycle, plan, move |plan, pace| {
             let started = Instant::now();
-            let mut throttle = Throttle::begin();
-            let mut pause =
-                || throttle.rest_when_due(|worked| thread::sleep(shared.space.pause_after(worked)));
+            let mut pause = || pace.after_unstoppable_step();
             match plan.hash(&view, &mut pause) {
                 Ok(hash) => {
                     let took = started.elapsed();
@@ -65,11 +64,11 @@ impl Compaction {
                         took = ?took,
                         "storing new hash"
                     );
-                    shared.metrics.mvcc.hash_rev_duration.observe(took.as_secs_f64());
-                    shared.compaction_hashes.lock().insert(hash);
+                    local.metrics.mvcc.hash_rev_duration.observe(took.as_secs_f64());
+                    store.compaction_hashes.lock().insert(hash);
                 }
                 Err(error) => {
-                    shared.fail(FailureKind::Database, format!("hash records for compaction: {error}"))
+                    local.fail(FailureKind::Database, format!("hash records for compaction: {error}"))
                 }
             }
             drop(view);
@@ -92,7 +91,8 @@ impl BackendStage {
         if self.compaction.is_some() {
             self.next_compactions.push_back(plan);
         } else {
-            self.compaction = Some(Compaction::begin(plan, self.shared.clone()));
+            self.compaction =
+                Some(Compaction::begin(plan, self.local.clone(), self.store.clone(), &self.files));
         }
     }
 
@@ -108,7 +108,7 @@ impl BackendStage {
     }
 
     pub(super) fn compact_when_due(&mut self) -> bolt::Result<()> {
-        let now = self.shared.clock.elapsed();
+        let now = self.local.clock.elapsed();
         match &self.compaction {
             Some(compaction) if compaction.next_slice <= now && self.mode.defrag().is_none() => {
                 self.compact_slice()
@@ -119,21 +119,21 @@ impl BackendStage {
 
     fn compact_slice(&mut self) -> bolt::Result<()> {
         let Some(mut compaction) = self.compaction.take() else { return Ok(()) };
-        let (pause, began) = (Instant::now(), self.shared.clock.elapsed());
+        let (pause, began) = (Instant::now(), self.local.clock.elapsed());
         let mut job = match compaction.step {
-            Step::Hashing(hasher) if !self.is_done(&hasher) => {
+            Step::Hashing(hasher) if !hasher.is_finished() => {
                 compaction.step = Step::Hashing(hasher);
-                compaction.next_slice = self.shared.clock.elapsed() + HASH_POLL;
+                compaction.next_slice = self.local.clock.elapsed() + HASH_POLL;
                 self.compaction = Some(compaction);
                 return Ok(());
             }
-            Step::Hashing(hasher) => hasher.join().expect("hashing does not panic"),
+            Step::Hashing(hasher) => hasher.join(),
             Step::Deleting(job) => job,
         };
-        let limit = self.shared.config.compaction_batch_limit;
+        let limit = self.local.config.compaction_batch_limit;
         let slice: Vec<_> = job.next_slice(limit).iter().map(|key| key.to_bytes()).collect();
         if slice.is_empty() {
-            let took = self.shared.clock.elapsed() - compaction.started;
+            let took = self.local.clock.elapsed() - compaction.started;
             return self.finish_compaction(job.revision(), compaction.deleted, took);
         }
         let mut tx = self.db.begin_write()?;
@@ -144,14 +144,14 @@ impl BackendStage {
         for key in &slice {
             tx.delete(buckets.id(Bucket::Key), key)?;
         }
-        commit::measured(tx, &self.shared)?;
+        commit::measured(tx, &self.local.metrics.disk, &self.files.database_syncs)?;
         self.rebase_views()?;
         compaction.step = Step::Deleting(job);
         compaction.deleted += slice.len() as u64;
-        let sleep = self.shared.config.compaction_sleep_interval.mul_f64(slice.len() as f64 / limit as f64);
-        let now = self.shared.clock.elapsed();
-        compaction.next_slice = now + sleep.max(self.shared.space.pause_after(now - began));
-        let metrics = &self.shared.metrics.mvcc;
+        let sleep = self.local.config.compaction_sleep_interval.mul_f64(slice.len() as f64 / limit as f64);
+        let now = self.local.clock.elapsed();
+        compaction.next_slice = now + sleep.max(self.files.space.pause_after(now - began));
+        let metrics = &self.local.metrics.mvcc;
         metrics.db_compaction_keys.inc_by(slice.len() as u64);
         metrics.db_compaction_pause.observe(pause.elapsed().as_secs_f64() * 1000.0);
         self.compaction = Some(compaction);
@@ -167,17 +167,17 @@ impl BackendStage {
             self.start_compaction(plan);
         }
         self.fold()?;
-        self.shared.space.update(|counts| counts.tombstones.compacted(revision.get()));
-        let metrics = &self.shared.metrics.mvcc;
+        self.files.space.update(|counts| counts.tombstones.compacted(revision.get()));
+        let metrics = &self.local.metrics.mvcc;
         metrics.db_compaction_total.observe(took.as_secs_f64() * 1000.0);
-        metrics.db_compaction_last.set(self.shared.clock.unix_time().as_secs() as i64);
+        metrics.db_compaction_last.set(self.local.clock.unix_time().as_secs() as i64);
         self.log_finished(revision, deleted, took);
         Ok(())
     }
 
     fn log_finished(&self, revision: Revision, deleted: u64, took: Duration) {
-        let file = &self.shared.file;
-        let hash = self.shared.compaction_hashes.lock().get(revision).map(|hash| hash.hash);
+        let file = &self.files.database;
+        let hash = self.store.compaction_hashes.lock().get(revision).map(|hash| hash.hash);
         tracing::info!(
             compact_revision = revision.get(),
             deleted,

@@ -18,15 +18,15 @@ use super::defrag::io_error;
 const SLICE_BYTES: usize = 1 << 20;
 
 /// Called between slices. It may sleep, or return `Break` to cancel the copy.
-pub type Pace<'a> = &'a mut dyn FnMut() -> ControlFlow<()>;
+pub type AfterSlice<'a> = &'a mut dyn FnMut() -> ControlFlow<()>;
 
 /// Writes the live pages of `tx` to a new file, complete and durable.
-pub fn copy_to(disk: &dyn Disk, tx: &ReadTx, path: &Path, pace: Pace<'_>) -> bolt::Result<()> {
+pub fn copy_to(disk: &dyn Disk, tx: &ReadTx, path: &Path, after_slice: AfterSlice<'_>) -> bolt::Result<()> {
     if disk.exists(path).unwrap_or(false) {
         disk.remove_file(path).map_err(|error| io_error("remove an older copy", error))?;
     }
     let file = disk.open(path, OpenMode::CreateNew).map_err(|error| io_error("make the copy", error))?;
-    bolt::copy::compact_into(tx, file.as_ref(), &mut |_| pace()).map(|_| ())
+    bolt::copy::compact_into(tx, file.as_ref(), &mut |_| after_slice()).map(|_| ())
 }
 
 /// A copy that may lack recent writes. After a crash the next start deletes it.
@@ -43,9 +43,9 @@ impl Copy {
         tx: &ReadTx,
         path: &Path,
         options: Options,
-        pace: Pace<'_>,
+        after_slice: AfterSlice<'_>,
     ) -> bolt::Result<Copy> {
-        copy_to(disk, tx, path, pace)?;
+        copy_to(disk, tx, path, after_slice)?;
         let file = disk.open(path, OpenMode::ReadWrite).map_err(|error| io_error("open the copy", error))?;
         let db = Db::open(file, options)?;
         let newest = match tx.bucket(Bucket::Key.name())? {
@@ -56,7 +56,7 @@ impl Copy {
     }
 
     /// Appends the records of `tx` that are newer than the copy. Returns their size in bytes.
-    pub fn add_records(&mut self, tx: &ReadTx, pace: Pace<'_>) -> bolt::Result<u64> {
+    pub fn add_records(&mut self, tx: &ReadTx, after_slice: AfterSlice<'_>) -> bolt::Result<u64> {
         let Some(records) = tx.bucket(Bucket::Key.name())? else { return Ok(0) };
         let mut cursor = records.cursor();
         let mut next = match &self.newest {
@@ -69,7 +69,7 @@ impl Copy {
         let mut writer = SliceWriter::new(&self.db, Bucket::Key.name());
         let mut newest = None;
         while let Some(record) = next {
-            writer.put(record.key(), record.value(), pace)?;
+            writer.put(record.key(), record.value(), after_slice)?;
             newest = Some(record.key());
             next = cursor.next()?;
         }
@@ -82,8 +82,8 @@ impl Copy {
 
     /// Brings all buckets up to date with `tx`. The result can replace the database file.
     pub fn complete(mut self, tx: &ReadTx) -> bolt::Result<Db> {
-        let pace: Pace<'_> = &mut || ControlFlow::Continue(());
-        self.add_records(tx, pace)?;
+        let after_slice: AfterSlice<'_> = &mut || ControlFlow::Continue(());
+        self.add_records(tx, after_slice)?;
         let before = self.db.begin_read();
         let mut buckets = tx.root().cursor();
         let mut bucket = buckets.first()?;
@@ -93,7 +93,7 @@ impl Copy {
                 let mut writer = SliceWriter::new(&self.db, name);
                 let mut here = before.bucket(name)?.map(|bucket| bucket.cursor());
                 let mut there = tx.bucket_at(entry.bucket()?).cursor();
-                carry_over(&mut there, here.as_mut(), &mut writer, pace)?;
+                carry_over(&mut there, here.as_mut(), &mut writer, after_slice)?;
                 writer.finish()?;
             }
             bucket = buckets.next()?;
@@ -107,7 +107,7 @@ fn carry_over(
     there: &mut Cursor<'_>,
     here: Option<&mut Cursor<'_>>,
     writer: &mut SliceWriter<'_>,
-    pace: Pace<'_>,
+    after_slice: AfterSlice<'_>,
 ) -> bolt::Result<()> {
     let mut wanted = there.first()?;
     let (mut here, mut present) = match here {
@@ -126,13 +126,13 @@ fn carry_over(
         };
         if let Some(pair) = wanted.filter(|_| order.is_le()) {
             if present.filter(|_| order.is_eq()).map(|pair| pair.value()) != Some(pair.value()) {
-                writer.put(pair.key(), pair.value(), pace)?;
+                writer.put(pair.key(), pair.value(), after_slice)?;
             }
             wanted = there.next()?;
         }
         if let Some(pair) = present.filter(|_| order.is_ge()) {
             if order.is_gt() {
-                writer.delete(pair.key(), pace)?;
+                writer.delete(pair.key(), after_slice)?;
             }
             present = advance(here.as_deref_mut())?;
         }
@@ -157,16 +157,16 @@ impl<'a> SliceWriter<'a> {
         SliceWriter { db, bucket, slice: None, slice_bytes: 0, bytes: 0 }
     }
 
-    fn put(&mut self, key: &[u8], value: &[u8], pace: Pace<'_>) -> bolt::Result<()> {
+    fn put(&mut self, key: &[u8], value: &[u8], after_slice: AfterSlice<'_>) -> bolt::Result<()> {
         let (tx, bucket) = self.slice()?;
         tx.put(*bucket, key, value)?;
-        self.count(key.len() + value.len(), pace)
+        self.count(key.len() + value.len(), after_slice)
     }
 
-    fn delete(&mut self, key: &[u8], pace: Pace<'_>) -> bolt::Result<()> {
+    fn delete(&mut self, key: &[u8], after_slice: AfterSlice<'_>) -> bolt::Result<()> {
         let (tx, bucket) = self.slice()?;
         tx.delete(*bucket, key)?;
-        self.count(key.len(), pace)
+        self.count(key.len(), after_slice)
     }
 
     fn slice(&mut self) -> bolt::Result<&mut (WriteTx, BucketId)> {
@@ -184,14 +184,14 @@ impl<'a> SliceWriter<'a> {
         Ok(self.slice.insert(slice))
     }
 
-    fn count(&mut self, bytes: usize, pace: Pace<'_>) -> bolt::Result<()> {
+    fn count(&mut self, bytes: usize, after_slice: AfterSlice<'_>) -> bolt::Result<()> {
         self.bytes += bytes as u64;
         self.slice_bytes += bytes;
         if self.slice_bytes < SLICE_BYTES {
             return Ok(());
         }
         self.commit()?;
-        pace().continue_value().ok_or(bolt::Error::Stopped)
+        after_slice().continue_value().ok_or(bolt::Error::Stopped)
     }
 
     fn commit(&mut self) -> bolt::Result<()> {
@@ -262,11 +262,12 @@ mod tests {
             (0..choices.below(4)).for_each(|_| fold(&db, &mut choices, &mut revision));
 
             let first = db.begin_read();
-            let mut pace = || ControlFlow::Continue(());
-            let mut copy = Copy::make(&disk, &first, Path::new("copy"), options(&config), &mut pace).unwrap();
+            let mut after_slice = || ControlFlow::Continue(());
+            let mut copy =
+                Copy::make(&disk, &first, Path::new("copy"), options(&config), &mut after_slice).unwrap();
             for _ in 0..choices.below(4) {
                 fold(&db, &mut choices, &mut revision);
-                copy.add_records(&db.begin_read(), &mut pace).unwrap();
+                copy.add_records(&db.begin_read(), &mut after_slice).unwrap();
             }
             (0..choices.below(3)).for_each(|_| fold(&db, &mut choices, &mut revision));
 

@@ -1,15 +1,12 @@
 //! Defragments the database file while the member keeps serving.
 //!
-//! A separate thread copies the live pages of a read transaction. Further passes copy the records folded in
+//! A background job copies the live pages of a read transaction. Further passes copy the records folded in
 //! the meantime. Folds continue throughout, so the original stays complete, no backlog builds up in memory,
 //! and a failed copy can be deleted. The backend thread runs the short last pass itself, so that no fold
 //! comes between that pass and the rename.
 
-use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bolt::{Db, Options};
@@ -21,11 +18,10 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::copy::Copy;
 use super::open::options;
-use super::{BackendStage, Mode};
+use super::{BackendStage, Mode, maintenance_duty_cycle};
+use crate::background::{DutyCycle, Job, Pace};
 use crate::error::Error;
-use crate::stages::low_priority;
 use crate::state::inputs::DefragReply;
-use crate::state::shared::Shared;
 
 /// The copier stops after a pass of at most this size. The backend thread can copy the remainder quickly.
 const NEAR_BYTES: u64 = 1 << 20;
@@ -44,8 +40,7 @@ pub struct DefragRequest {
 
 /// A running defragmentation.
 pub struct Defrag {
-    copier: JoinHandle<bolt::Result<Copy>>,
-    cancel: Arc<AtomicBool>,
+    copier: Job<bolt::Result<Copy>>,
     copy: PathBuf,
     replies: Vec<DefragReply>,
     /// `Some` for an automatic defragmentation, which is cancelled when this channel closes.
@@ -59,37 +54,23 @@ pub fn io_error(action: &'static str, error: std::io::Error) -> bolt::Error {
     bolt::Error::Io { action, error: Arc::new(error) }
 }
 
-/// The state of the copying thread.
+/// The inputs of the copying job.
 struct Copier {
     db: Db,
     disk: Arc<dyn Disk>,
     path: PathBuf,
     options: Options,
-    shared: Arc<Shared>,
-    is_paced: bool,
-    cancel: Arc<AtomicBool>,
 }
 
 impl Copier {
-    fn run(self) -> bolt::Result<Copy> {
-        let clock = &self.shared.clock;
-        let mut slice_began = clock.elapsed();
-        let mut pace = || {
-            if self.cancel.load(Ordering::Relaxed) {
-                return ControlFlow::Break(());
-            }
-            if self.is_paced {
-                thread::sleep(self.shared.space.pause_after(clock.elapsed() - slice_began));
-            }
-            slice_began = clock.elapsed();
-            ControlFlow::Continue(())
-        };
+    fn run(self, pace: &mut Pace) -> bolt::Result<Copy> {
+        let mut after_slice = || pace.after_slice();
         let tx = self.db.begin_read();
-        let mut copy = Copy::make(self.disk.as_ref(), &tx, &self.path, self.options, &mut pace)?;
+        let mut copy = Copy::make(self.disk.as_ref(), &tx, &self.path, self.options, &mut after_slice)?;
         // An open read transaction keeps the database from reusing freed pages.
         drop(tx);
         for _ in 0..PASSES_MAX {
-            if copy.add_records(&self.db.begin_read(), &mut pace)? <= NEAR_BYTES {
+            if copy.add_records(&self.db.begin_read(), &mut after_slice)? <= NEAR_BYTES {
                 break;
             }
         }
@@ -143,8 +124,8 @@ impl BackendStage {
     /// its end.
     fn publish_defrag_state(&self) {
         let is_in_flight = self.mode.defrag().is_some() || !self.defrag_requests.is_empty();
-        self.shared.metrics.disk.defrag_inflight.set(i64::from(is_in_flight));
-        self.shared.file.set_defragmenting(is_in_flight);
+        self.local.metrics.disk.defrag_inflight.set(i64::from(is_in_flight));
+        self.files.database.set_defragmenting(is_in_flight);
     }
 
     pub(super) fn cancel_automatic_defrag_when_unwanted(&mut self) {
@@ -160,25 +141,18 @@ impl BackendStage {
 
     fn start_defrag(&mut self, replies: Vec<DefragReply>, wanted: Option<oneshot::Receiver<()>>) {
         let copy = self.path.with_file_name(DEFRAG_COPY_NAME);
-        let cancel = Arc::new(AtomicBool::new(false));
         let copier = Copier {
             db: self.db.clone(),
-            disk: self.disk.clone(),
+            disk: self.local.disk.clone(),
             path: copy.clone(),
-            options: options(&self.shared.config),
-            shared: self.shared.clone(),
-            is_paced: wanted.is_some(),
-            cancel: cancel.clone(),
+            options: options(&self.local.config),
         };
-        let copier = match low_priority::spawn("defrag", move || copier.run()) {
+        let duty_cycle = if wanted.is_some() { maintenance_duty_cycle(&self.files) } else { DutyCycle::Full };
+        let copier = match self.local.background.start("defrag", duty_cycle, move |pace| copier.run(pace)) {
             Ok(copier) => copier,
             Err(error) => return refuse(replies, &copy, &io_error("start a thread", error)),
         };
-        // A simulation must see the copier's writes in the same order in every run.
-        while self.shared.clock.is_simulated() && !copier.is_finished() {
-            thread::yield_now();
-        }
-        let file = &self.shared.file;
+        let file = &self.files.database;
         tracing::info!(
             path = %self.path.display(),
             current_db_size_bytes = file.size(),
@@ -190,7 +164,6 @@ impl BackendStage {
         let (size_before, in_use_before) = (file.size(), file.size_in_use());
         self.mode = Mode::Defragmenting(Defrag {
             copier,
-            cancel,
             copy,
             replies,
             wanted,
@@ -201,34 +174,26 @@ impl BackendStage {
     }
 
     pub(super) fn finish_defrag_when_copied(&mut self) -> bolt::Result<()> {
-        if !self.mode.defrag().is_some_and(|defrag| self.is_done(&defrag.copier)) {
+        if !self.mode.defrag().is_some_and(|defrag| defrag.copier.is_finished()) {
             return Ok(());
         }
-        let Some(Defrag {
-            copier,
-            cancel: _,
-            copy: path,
-            replies,
-            wanted,
-            started,
-            size_before,
-            in_use_before,
-        }) = self.mode.take_defrag()
+        let Some(Defrag { copier, copy: path, replies, wanted, started, size_before, in_use_before }) =
+            self.mode.take_defrag()
         else {
             return Ok(());
         };
         // Fold first, so that the copy includes the waiting batches.
         self.fold()?;
-        let copied = copier.join().expect("the copier does not panic");
+        let copied = copier.join();
         let completed = copied.and_then(|copy| copy.complete(&self.db.begin_read()));
         let is_smaller = |copy: &Db| copy.stats().size_bytes() < self.db.stats().size_bytes();
         if wanted.is_some() && completed.as_ref().is_ok_and(|copy| !is_smaller(copy)) {
             tracing::info!("the automatic defragmentation gains nothing; discarding its copy");
-            self.disk.remove_file(&path).ok();
+            self.local.disk.remove_file(&path).ok();
             return Ok(());
         }
         let replaced = match completed {
-            Ok(db) => match storage::replace_database(self.disk.as_ref(), &path, &self.path) {
+            Ok(db) => match storage::replace_database(self.local.disk.as_ref(), &path, &self.path) {
                 Ok(()) => Ok(db),
                 Err(ReplaceError::Rename(error)) => Err(io_error("rename the copy", error)),
                 // Neither file may be written to now, so the member stops.
@@ -255,7 +220,7 @@ impl BackendStage {
             Err(error) => {
                 // The original is untouched, so the member keeps serving.
                 tracing::error!(%error, path = %path.display(), "failed to defragment");
-                self.disk.remove_file(&path).ok();
+                self.local.disk.remove_file(&path).ok();
                 refuse(replies, &path, &error);
             }
         }
@@ -263,8 +228,8 @@ impl BackendStage {
     }
 
     fn note_defragmented(&self, took: Duration, size_before: i64, in_use_before: i64) {
-        let file = &self.shared.file;
-        self.shared.metrics.disk.backend_defrag.observe(took.as_secs_f64());
+        let file = &self.files.database;
+        self.local.metrics.disk.backend_defrag.observe(took.as_secs_f64());
         tracing::info!(
             path = %self.path.display(),
             current_db_size_bytes_diff = file.size() - size_before,
@@ -281,13 +246,12 @@ impl BackendStage {
     /// Cancels a running copy. Its requests are queued again.
     pub(super) fn abandon_defrag(&mut self) {
         if let Some(defrag) = self.mode.take_defrag() {
-            defrag.cancel.store(true, Ordering::Relaxed);
-            match defrag.copier.join().expect("the copier does not panic") {
+            match defrag.copier.stop() {
                 Ok(_) | Err(bolt::Error::Stopped) => {}
                 // If the file is corrupt and stays in use, the next attempt stops the member.
                 Err(error) => tracing::error!(%error, path = %defrag.copy.display(), "failed to defragment"),
             }
-            self.disk.remove_file(&defrag.copy).ok();
+            self.local.disk.remove_file(&defrag.copy).ok();
             defrag.replies.into_iter().for_each(|reply| self.request_defrag(reply));
         }
     }

@@ -1,5 +1,7 @@
 //! Sends the database file to a follower as a snapshot, and installs one received from the leader.
 
+use std::cell::RefCell;
+
 use bolt::Db;
 use crossbeam_channel::Sender;
 use disk::OpenMode;
@@ -8,8 +10,8 @@ use raft::{Index, Message, Snapshot, SnapshotMetadata, SnapshotStatus};
 use storage::{ReplaceError, applied, make_buckets, v2_store};
 
 use super::{BackendStage, Mode, options};
+use crate::background::{DutyCycle, Pace};
 use crate::stages::backend::restore;
-use crate::stages::low_priority::{self, Throttle};
 use crate::state::inputs::{Installed, RaftInput};
 
 impl BackendStage {
@@ -24,7 +26,7 @@ impl BackendStage {
             Err(error) => {
                 tracing::error!(error, "failed to make a snapshot for another member");
                 let report = RaftInput::SnapshotSent { id: to, status: SnapshotStatus::Failed };
-                self.shared.to_raft.send(report).ok();
+                self.to_raft.send(report).ok();
                 return Ok(());
             }
         };
@@ -33,15 +35,15 @@ impl BackendStage {
         // Compat: etcd 3.6 and older take their members from the v2 store.
         let data = v2_store::dump(&cluster, at.index).into();
         message.snapshot = Some(Snapshot { data, metadata });
-        let image = self.open_snapshot(tx)?;
+        let reader = self.open_snapshot(tx)?;
         tracing::info!(
             snapshot_index = at.index.0,
             remote_peer_id = %to,
-            bytes = image.size(),
-            size = human_bytes(image.size()),
+            bytes = reader.size(),
+            size = human_bytes(reader.size()),
             "sending database snapshot"
         );
-        self.shared.network.send_snapshot(message, image);
+        self.local.network.send_snapshot(message, reader);
         Ok(())
     }
 
@@ -67,28 +69,26 @@ impl BackendStage {
         }
     }
 
-    /// Reads the state from the installed file on a throttled low-priority thread. Indexing all keys takes
+    /// Reads the state from the installed file in a throttled background job. Indexing all keys takes
     /// much CPU time and must not delay other work on this machine.
     fn read_installed(&self, done: Sender<Installed>) {
-        let (tx, path, shared) = (self.db.begin_read(), self.path.clone(), self.shared.clone());
-        let read = move || {
-            let this_thread = |_, work: &mvcc::Work<'_>| {
-                let mut throttle = Throttle::begin();
-                work(&mut || throttle.sleep_when_due());
-            };
-            let restored = restore::parts(&tx, &path, &shared.config)
+        let (tx, path, local) = (self.db.begin_read(), self.path.clone(), self.local.clone());
+        let read = move |pace: &mut Pace| {
+            let pace = RefCell::new(pace);
+            let this_thread =
+                |_, work: &mvcc::Work<'_>| work(&mut || pace.borrow_mut().after_unstoppable_step());
+            let restored = restore::parts(&tx, &path, &local.config)
                 .and_then(|parts| parts.with_keys(tx, &path, &this_thread));
             done.send(restored).ok();
         };
-        if self.shared.clock.is_simulated() {
-            return read();
-        }
-        if let Err((error, read)) = low_priority::spawn_with("install", read, |read| read()) {
+        let background = self.local.background;
+        let started = background.start_with("install", DutyCycle::THROTTLED, read, |read, pace| read(pace));
+        if let Err((error, read)) = started {
             tracing::warn!(
                 %error,
                 "failed to start a thread; the backend reads the installed snapshot itself"
             );
-            read();
+            read(&mut background.pace(DutyCycle::THROTTLED));
         }
     }
 
@@ -97,24 +97,25 @@ impl BackendStage {
         let received = storage::received_snapshot(dir, index);
         let failed =
             |action: &str, error: &dyn std::fmt::Display| format!("{action} {}: {error}", received.display());
-        let exists = self.disk.exists(&received).map_err(|error| failed("look for", &error))?;
+        let exists = self.local.disk.exists(&received).map_err(|error| failed("look for", &error))?;
         if !exists {
             return Err(format!(
                 "failed to find database snapshot file (snap: snapshot file doesn't exist): {}",
                 received.display()
             ));
         }
-        let file = self.disk.open(&received, OpenMode::ReadWrite).map_err(|error| failed("open", &error))?;
-        let db = Db::open(file, options(&self.shared.config)).map_err(|error| failed("open", &error))?;
+        let file =
+            self.local.disk.open(&received, OpenMode::ReadWrite).map_err(|error| failed("open", &error))?;
+        let db = Db::open(file, options(&self.local.config)).map_err(|error| failed("open", &error))?;
         storage::verify_without_keys(&db.begin_read()).map_err(|error| failed("check", &error))?;
         make_buckets(&db).map_err(|error| failed("complete", &error))?;
-        storage::replace_database(self.disk.as_ref(), &received, &self.path).map_err(
-            |error| match error {
+        storage::replace_database(self.local.disk.as_ref(), &received, &self.path).map_err(|error| {
+            match error {
                 ReplaceError::Rename(error) => failed("rename", &error),
                 ReplaceError::SyncDir(error) => failed("sync the directory of", &error),
-            },
-        )?;
-        if let Err(error) = storage::purge_received_snapshots(self.disk.as_ref(), dir, index) {
+            }
+        })?;
+        if let Err(error) = storage::purge_received_snapshots(self.local.disk.as_ref(), dir, index) {
             tracing::warn!(%error, "failed to remove older received snapshots");
         }
         Ok(db)

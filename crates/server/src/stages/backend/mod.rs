@@ -28,7 +28,6 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bolt::Db;
@@ -43,11 +42,13 @@ use storage::{
 };
 use tokio::sync::oneshot;
 
+use crate::background::DutyCycle;
 use crate::state::failure::FailureKind;
-use crate::state::image::{HashSource, SnapshotReader};
-use crate::state::inlet::Inlet;
-use crate::state::inputs::{BackendInput, Batch, LogInput};
-use crate::state::shared::{Flow, Shared};
+use crate::state::file_hash::FileHasher;
+use crate::state::inlet::{Flow, Inlet};
+use crate::state::inputs::{BackendInput, Batch, LogInput, RaftInput};
+use crate::state::shared::{Files, Local, Shared, Store};
+use crate::state::snapshot_reader::SnapshotReader;
 use compaction::Compaction;
 use defrag::{Defrag, DefragRequest};
 
@@ -71,12 +72,14 @@ pub struct Queues {
 pub struct BackendStage {
     db: Db,
     path: PathBuf,
-    disk: Arc<dyn disk::Disk>,
-    shared: Arc<Shared>,
+    local: Arc<Local>,
+    store: Arc<Store>,
+    files: Arc<Files>,
     /// From the apply stage. Only the first batch after a fold wakes the thread: see [`Self::next_input`].
     batches: Receiver<Batch>,
     inputs: Receiver<BackendInput>,
     to_log: Inlet<LogInput>,
+    to_raft: Inlet<RaftInput>,
     waiting: Vec<Batch>,
     /// Number of puts and deletes in `waiting`.
     waiting_ops: usize,
@@ -138,21 +141,22 @@ impl BackendStage {
     pub fn new(
         db: Db,
         path: PathBuf,
-        disk: Arc<dyn disk::Disk>,
-        shared: Arc<Shared>,
+        shared: &Shared,
         queues: Queues,
         unfinished_compaction: Option<mvcc::CompactionPlan>,
     ) -> BackendStage {
         let Queues { batches, inputs, to_log } = queues;
-        let compaction = unfinished_compaction.map(|plan| Compaction::resume(plan, &shared));
+        let compaction = unfinished_compaction.map(|plan| Compaction::resume(plan, &shared.local.clock));
         let mut stage = BackendStage {
             db,
             path,
-            disk,
-            shared,
+            local: shared.local.clone(),
+            store: shared.store.clone(),
+            files: shared.files.clone(),
             batches,
             inputs,
             to_log,
+            to_raft: shared.consensus.to_raft.clone(),
             waiting: Vec::new(),
             waiting_ops: 0,
             waiting_since: None,
@@ -197,8 +201,7 @@ impl BackendStage {
         // Receive batches after the input, so that all batches sent before it are included.
         self.receive_batches();
         self.work(input).unwrap_or_else(|error| {
-            self.shared
-                .fail(FailureKind::Database, format!("database file {}: {error}", self.path.display()));
+            self.local.fail(FailureKind::Database, format!("database file {}: {error}", self.path.display()));
             self.mode = Mode::Failed;
             Flow::Stop
         })
@@ -227,7 +230,7 @@ impl BackendStage {
         self.answer_compaction_waiters();
         self.start_defrag_when_due();
         self.note_maintenance();
-        if self.shared.clock.elapsed() >= self.next_measurement {
+        if self.local.clock.elapsed() >= self.next_measurement {
             self.note_sizes();
         }
         Ok(Flow::Continue)
@@ -240,7 +243,7 @@ impl BackendStage {
         if !self.waiting.is_empty() {
             return self
                 .inputs
-                .recv_timeout(wait.min(self.shared.config.backend_batch_interval / POLLS_PER_INTERVAL));
+                .recv_timeout(wait.min(self.local.config.backend_batch_interval / POLLS_PER_INTERVAL));
         }
         let mut first = None;
         let input = select! {
@@ -267,7 +270,7 @@ impl BackendStage {
         let records = batch.chunk.as_ref().map_or(0, |chunk| chunk.records().len());
         self.waiting_ops += records + batch.writes.len();
         self.waiting.push(batch);
-        self.waiting_since.get_or_insert_with(|| self.shared.clock.elapsed());
+        self.waiting_since.get_or_insert_with(|| self.local.clock.elapsed());
     }
 
     /// Queues a write that does not come from a log entry, and so leaves the applied index as it is.
@@ -284,8 +287,8 @@ impl BackendStage {
 
     fn time_to_next_task(&self) -> Duration {
         const COPYING: Duration = Duration::from_millis(20);
-        let interval = self.shared.config.backend_batch_interval;
-        let now = self.shared.clock.elapsed();
+        let interval = self.local.config.backend_batch_interval;
+        let now = self.local.clock.elapsed();
         let fold =
             self.waiting_since.map_or(IDLE, |since| interval.saturating_sub(now.saturating_sub(since)));
         // Compactions pause during a defragmentation.
@@ -312,7 +315,7 @@ impl BackendStage {
                     unreachable!("`Installed` only follows `Install`")
                 };
                 if let Some(plan) = unfinished_compaction {
-                    self.compaction = Some(Compaction::resume(plan, &self.shared));
+                    self.compaction = Some(Compaction::resume(plan, &self.local.clock));
                 }
                 self.note_sizes();
                 self.renew_defrag_requests();
@@ -339,8 +342,8 @@ impl BackendStage {
             BackendInput::DefragmentAutomatically(wanted) => self.automatic_request = Some(wanted),
             BackendInput::Hash(done) => {
                 self.fold()?;
-                let revision = self.shared.views.load().revision();
-                done.send(HashSource::new(self.db.begin_read(), revision)).ok();
+                let revision = self.store.views.load().revision();
+                done.send(FileHasher::new(self.db.begin_read(), revision)).ok();
             }
             BackendInput::SendSnapshot(message) => {
                 self.fold()?;
@@ -363,27 +366,21 @@ impl BackendStage {
             None => Write::remove_meta(STORAGE_VERSION),
         });
         self.fold()?;
-        self.shared.storage_version.store(version.map(Arc::new));
+        self.files.storage_version.store(version.map(Arc::new));
         Ok(())
     }
 
     fn open_snapshot(&self, tx: bolt::ReadTx) -> bolt::Result<SnapshotReader> {
-        let (version, duration) = (storage_version(&tx)?, self.shared.metrics.disk.backend_snapshot.clone());
+        let (version, duration) = (storage_version(&tx)?, self.local.metrics.disk.backend_snapshot.clone());
         Ok(SnapshotReader::new(tx, version, duration))
     }
 
-    /// Returns whether to join `thread` now. A simulation always joins, so that it does not depend on real
-    /// time.
-    fn is_done<T>(&self, thread: &JoinHandle<T>) -> bool {
-        thread.is_finished() || self.shared.clock.is_simulated()
-    }
-
     fn fold_is_due(&self) -> bool {
-        let config = &self.shared.config;
+        let config = &self.local.config;
         !self.mode.is_installing()
             && self.waiting_since.is_some_and(|since| {
                 self.waiting_ops >= config.backend_batch_limit
-                    || self.shared.clock.elapsed().saturating_sub(since) >= config.backend_batch_interval
+                    || self.local.clock.elapsed().saturating_sub(since) >= config.backend_batch_interval
             })
     }
 
@@ -398,7 +395,7 @@ impl BackendStage {
         let mut tx = self.db.begin_write()?;
         let buckets = Buckets::open(&mut tx)?;
         write_batches(&mut tx, &buckets, &batches)?;
-        commit::measured(tx, &self.shared)?;
+        commit::measured(tx, &self.local.metrics.disk, &self.files.database_syncs)?;
         batches.iter_mut().for_each(|batch| batch.unfolded = None);
         if let Some(chunk) = batches.iter().rev().find_map(|batch| batch.chunk.as_ref()) {
             self.folded = Some(chunk.last());
@@ -412,15 +409,15 @@ impl BackendStage {
 
     /// Continues with `db`, which has replaced the database file. Open readers keep the old file.
     fn switch_to(&mut self, db: Db) {
-        warn_of_small_mapping(&db, &self.shared.config);
-        self.shared.file.pins.note_replaced(self.db.stats().size_bytes());
+        warn_of_small_mapping(&db, &self.local.config);
+        self.files.database.pins.note_replaced(self.db.stats().size_bytes());
         self.db = db;
     }
 
     /// Points the views at the latest commit of the database file.
     fn rebase_views(&mut self) -> bolt::Result<()> {
         let source = FileSource::new(self.db.begin_read())?;
-        self.shared.views.rebase(Arc::new(source), self.folded.unwrap_or_default());
+        self.store.views.rebase(Arc::new(source), self.folded.unwrap_or_default());
         self.note_sizes();
         Ok(())
     }
@@ -428,27 +425,27 @@ impl BackendStage {
     fn note_sizes(&mut self) {
         let stats = self.db.stats();
         let (size, in_use) = (stats.size_bytes() as i64, stats.in_use_bytes() as i64);
-        self.shared.file.set(size, in_use, stats.open_readers as i64);
-        self.shared.file.pins.set_pending_bytes(stats.in_use_bytes() - stats.live_bytes());
-        let config = &self.shared.config;
+        self.files.database.set(size, in_use, stats.open_readers as i64);
+        self.files.database.pins.set_pending_bytes(stats.in_use_bytes() - stats.live_bytes());
+        let config = &self.local.config;
         let (file_disk, log_disk) =
-            (self.disk.capacity(&config.snap_dir()), self.disk.capacity(&config.wal_dir()));
-        self.next_measurement = self.shared.clock.elapsed() + IDLE;
+            (self.local.disk.capacity(&config.snap_dir()), self.local.disk.capacity(&config.wal_dir()));
+        self.next_measurement = self.local.clock.elapsed() + IDLE;
         // During an installation, the tombstones that are counted belong to the old file.
         if !self.mode.is_installing() {
             let (file_bytes, live_bytes) = (stats.size_bytes(), stats.live_bytes());
-            self.shared
+            self.files
                 .space
                 .update(|it| it.room = Room { file_disk, log_disk, file_bytes, live_bytes, ..it.room });
         }
-        let metrics = &self.shared.metrics.mvcc;
+        let metrics = &self.local.metrics.mvcc;
         metrics.db_total_size.set(size);
         metrics.db_total_size_in_use.set(in_use);
         metrics.db_open_read_transactions.set(stats.open_readers as i64);
     }
 
     fn note_maintenance(&self) {
-        let (space, is_compacting) = (&self.shared.space, self.compaction.is_some());
+        let (space, is_compacting) = (&self.files.space, self.compaction.is_some());
         let compaction_waits =
             !self.next_compactions.is_empty() || (is_compacting && self.mode.defrag().is_some());
         space.is_compacting.store(is_compacting, Ordering::Relaxed);
@@ -468,8 +465,7 @@ impl BackendStage {
                 tracing::warn!(%error, "no disk space for a .snap file; keeping the WAL segments");
                 return;
             }
-            self.shared
-                .fail(FailureKind::Log, format!("save .snap file at index {}: {error}", applied.index));
+            self.local.fail(FailureKind::Log, format!("save .snap file at index {}: {error}", applied.index));
             return;
         }
         let Applied { index, term } = applied;
@@ -484,14 +480,20 @@ impl BackendStage {
     ) -> std::io::Result<()> {
         let dir = self.path.parent().expect("the file lies in the snap directory");
         let started = Instant::now();
-        let metrics = &self.shared.metrics.disk;
-        snap_file::save(self.disk.as_ref(), dir, applied, conf_state, v2_store, metrics)?;
-        purge_snap_files(self.disk.as_ref(), dir, self.shared.config.max_snapshots)?;
+        let metrics = &self.local.metrics.disk;
+        snap_file::save(self.local.disk.as_ref(), dir, applied, conf_state, v2_store, metrics)?;
+        purge_snap_files(self.local.disk.as_ref(), dir, self.local.config.max_snapshots)?;
         // The database file now covers these snapshots, so no restart needs them.
-        storage::purge_received_snapshots(self.disk.as_ref(), dir, applied.index)?;
+        storage::purge_received_snapshots(self.local.disk.as_ref(), dir, applied.index)?;
         metrics.snap_save_total.observe(started.elapsed().as_secs_f64());
         Ok(())
     }
+}
+
+/// Returns the duty cycle of a compaction's hash or an automatic defragmentation. The space policy sets the pauses.
+fn maintenance_duty_cycle(files: &Arc<Files>) -> DutyCycle {
+    let files = files.clone();
+    DutyCycle::Adaptive(Box::new(move |worked| files.space.pause_after(worked)))
 }
 
 fn write_batches(tx: &mut bolt::WriteTx, buckets: &Buckets, batches: &[Batch]) -> bolt::Result<()> {

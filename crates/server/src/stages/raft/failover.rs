@@ -32,7 +32,7 @@ impl RaftStage {
             return;
         }
         let waiting = self.unsynced.front().map_or(Duration::ZERO, |write| now.saturating_sub(write.since));
-        if waiting < self.shared.config.election_timeout {
+        if waiting < self.local.config.election_timeout {
             return;
         }
         let Some(to) = self.node.successor() else { return };

@@ -20,7 +20,7 @@ impl RaftStage {
         self.snapshots_sending = self.snapshots_sending.saturating_sub(1);
         // No pause after a failure: the receiver needs a new snapshot anyway, and may keep failing for hours.
         if status == SnapshotStatus::Finished {
-            self.hold_until = self.shared.clock.elapsed() + SNAPSHOT_HOLD;
+            self.hold_until = self.local.clock.elapsed() + SNAPSHOT_HOLD;
         }
         // Trim now, because the next transfer may start before more entries are applied.
         if let Some((index, conf_state)) = self.compaction_due.take() {
@@ -42,8 +42,8 @@ impl RaftStage {
     /// Trims the in-memory log to `snapshot_catchup_entries` before the applied `index`. Postpones this while
     /// a snapshot is being sent, because its receiver will need the entries after it.
     pub(super) fn compact_memory(&mut self, index: Index, conf_state: ConfState) {
-        let is_held = self.snapshots_sending > 0 || self.shared.clock.elapsed() < self.hold_until;
-        let keep = self.shared.config.snapshot_catchup_entries;
+        let is_held = self.snapshots_sending > 0 || self.local.clock.elapsed() < self.hold_until;
+        let keep = self.local.config.snapshot_catchup_entries;
         let target = Index(index.0.saturating_sub(keep).max(1));
         // Compat: every snapshot cuts the log, at least by its first entry (etcd's `compactRaftLog`).
         let step = if self.has_new_checkpoint { 1 } else { MEMORY_COMPACTION_STEP };

@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crossbeam_channel::Receiver;
+use crossbeam_channel::{Receiver, Sender};
 use membership::MemberId;
 use raft::{
     Acknowledgement, ConfChangeV2, ConfState, Entry, HardState, Index, MemoryStorage, Message, MessageType,
@@ -27,9 +27,9 @@ use crate::error::Error;
 use crate::stages::commit_notices;
 use crate::state::answers::Matched;
 use crate::state::failure::FailureKind;
-use crate::state::inlet::{Inlet, TakesTurns};
+use crate::state::inlet::{Flow, Inlet, TakesTurns};
 use crate::state::inputs::{ApplyInput, BackendInput, LogInput, RaftInput};
-use crate::state::shared::{Flow, Shared};
+use crate::state::shared::{Consensus, InFlight, Local, Shared, Store};
 use parked::Parked;
 use proposals::HeldChange;
 use read_rounds::ReadRounds;
@@ -46,10 +46,14 @@ struct Unsynced {
 /// Owner of the raft core.
 pub struct RaftStage {
     node: RawNode<MemoryStorage>,
-    shared: Arc<Shared>,
+    local: Arc<Local>,
+    consensus: Arc<Consensus>,
+    in_flight: Arc<InFlight>,
+    store: Arc<Store>,
     inputs: Receiver<RaftInput>,
     to_log: Inlet<LogInput>,
     to_apply: Inlet<ApplyInput>,
+    to_backend: Sender<BackendInput>,
     next_tick: Duration,
     parked: Parked,
     held_changes: VecDeque<HeldChange>,
@@ -93,7 +97,7 @@ impl TakesTurns for RaftStage {
     }
 
     fn idle_for(&self) -> Option<Duration> {
-        Some(self.next_tick.saturating_sub(self.shared.clock.elapsed()))
+        Some(self.next_tick.saturating_sub(self.local.clock.elapsed()))
     }
 
     fn end(mut self: Box<Self>) {
@@ -107,19 +111,23 @@ impl TakesTurns for RaftStage {
 impl RaftStage {
     pub fn new(
         node: RawNode<MemoryStorage>,
-        shared: Arc<Shared>,
+        shared: &Shared,
         inputs: Receiver<RaftInput>,
         to_log: Inlet<LogInput>,
         to_apply: Inlet<ApplyInput>,
     ) -> RaftStage {
-        let next_tick = shared.clock.elapsed() + shared.config.heartbeat_interval;
+        let next_tick = shared.local.clock.elapsed() + shared.local.config.heartbeat_interval;
         let compacted = node.storage().first_index().prev();
         RaftStage {
             node,
-            shared,
+            local: shared.local.clone(),
+            consensus: shared.consensus.clone(),
+            in_flight: shared.in_flight.clone(),
+            store: shared.store.clone(),
             inputs,
             to_log,
             to_apply,
+            to_backend: shared.files.to_backend.clone(),
             next_tick,
             parked: Parked::default(),
             held_changes: VecDeque::new(),
@@ -155,7 +163,7 @@ impl RaftStage {
             return;
         }
         tracing::info!(
-            local_member_id = %self.shared.member_id,
+            local_member_id = %self.local.member_id,
             "started as single-node; fast-forwarding election ticks"
         );
         self.node.campaign();
@@ -163,7 +171,7 @@ impl RaftStage {
 
     fn is_sole_voter(&self) -> bool {
         let voters = &self.node.configuration().voters;
-        !voters.is_joint() && voters.incoming.0.iter().eq([&self.shared.member_id.0])
+        !voters.is_joint() && voters.incoming.0.iter().eq([&self.local.member_id.0])
     }
 
     /// Returns whether `message` comes from an earlier cluster with the same id, and must not depose this member
@@ -177,7 +185,7 @@ impl RaftStage {
         let follows = status.soft_state.leader.is_some_and(|leader| leader != self.node.id());
         let proves_loss = message.kind == MessageType::Heartbeat
             && message.commit > self.node.last_index()
-            && self.shared.may_be_alone_by_mistake();
+            && self.consensus.may_be_alone_by_mistake();
         message.term >= status.hard_state.term && !follows && !proves_loss
     }
 
@@ -227,22 +235,22 @@ impl RaftStage {
             Ok(()) => {}
             Err(error) if error.is_fatal() => {
                 let evidence = format!("raft message {kind:?} of member {from}: {error}");
-                self.shared.stop_for_lost_data(self.shared.member_id, evidence);
+                self.local.stop_for_lost_data(self.local.member_id, evidence);
             }
             Err(error) => tracing::debug!(%error, ?kind, %from, "ignored a raft message"),
         }
     }
 
     fn matched(&self, id: MemberId) -> Option<Matched> {
-        let leader = self.node.progress(self.shared.member_id.0)?.matched;
+        let leader = self.node.progress(self.local.member_id.0)?.matched;
         self.node.progress(id.0).map(|progress| Matched { follower: progress.matched, leader })
     }
 
     // --- time ---
 
     fn tick_when_due(&mut self) {
-        let interval = self.shared.config.heartbeat_interval;
-        let now = self.shared.clock.elapsed();
+        let interval = self.local.config.heartbeat_interval;
+        let now = self.local.clock.elapsed();
         if now < self.next_tick {
             return;
         }
@@ -254,8 +262,8 @@ impl RaftStage {
         if late > interval {
             self.next_tick = now + interval;
             // A lone member sends no heartbeats.
-            if self.shared.is_leader() && !self.shared.is_alone() {
-                self.shared.metrics.server.heartbeat_send_failures.inc();
+            if self.consensus.is_leader() && !self.consensus.is_alone() {
+                self.local.metrics.server.heartbeat_send_failures.inc();
                 tracing::warn!(
                     heartbeat_interval = ?interval,
                     expected_duration = ?2 * interval,
@@ -268,10 +276,10 @@ impl RaftStage {
         self.hand_over_when_disk_stalls(now);
         // Raft aborts a failed leadership transfer without an event, so parked proposals are retried on every
         // tick.
-        if self.shared.raft.leader().is_some() {
+        if self.consensus.raft.leader().is_some() {
             self.propose_parked();
         } else {
-            self.parked.drop_abandoned(|id| self.shared.waiters.is_awaited(id));
+            self.parked.drop_abandoned(|id| self.in_flight.waiters.is_awaited(id));
         }
     }
 
@@ -282,13 +290,13 @@ impl RaftStage {
             let ready = self.node.ready();
             self.dispatch(ready);
         }
-        self.shared.raft.set_log_is_busy(!self.unsynced.is_empty());
+        self.consensus.raft.set_log_is_busy(!self.unsynced.is_empty());
         self.note_waits_for_applied();
         self.note_committed(self.node.basic_status().hard_state.commit);
     }
 
     fn note_waits_for_applied(&self) {
-        self.shared.raft.set_waits_for_applied(self.node.waits_for_applied());
+        self.consensus.raft.set_waits_for_applied(self.node.waits_for_applied());
     }
 
     /// Dispatches one `Ready`. Wakes the local stages before sending messages, so that they work during the
@@ -297,7 +305,7 @@ impl RaftStage {
         let Ready { soft_state, read_states, mut send_now, persist, committed } = ready;
         if let Some(persist) = persist {
             if let Some(hard_state) = persist.hard_state {
-                self.shared.raft.set_term(hard_state.term);
+                self.consensus.raft.set_term(hard_state.term);
             }
             if let Some(snapshot) = &persist.snapshot {
                 self.reset_to_snapshot(snapshot);
@@ -325,7 +333,7 @@ impl RaftStage {
 
     /// Removes and returns the commit notices to delay. Delays none unless this member has pending proposals.
     fn take_notices(&self, committed: &[Entry], messages: &mut Vec<Message>) -> Vec<Message> {
-        if self.shared.waiters.count() == 0 {
+        if self.in_flight.waiters.count() == 0 {
             return Vec::new();
         }
         let is_replicating = |id| self.node.progress(id).is_some_and(Progress::is_replicating);
@@ -349,7 +357,7 @@ impl RaftStage {
         }
         self.node.storage_mut().append(&persist.entries);
         self.unsynced.push_back(Unsynced {
-            since: self.shared.clock.elapsed(),
+            since: self.local.clock.elapsed(),
             acknowledgement: persist.acknowledgement(),
         });
         self.send_to_log(LogInput::Persist(persist));
@@ -358,7 +366,7 @@ impl RaftStage {
     fn note_persisted(&mut self, ack: PersistAck) {
         let durable = self.unsynced.pop_front().expect("each acknowledgement has a pending write");
         if let Some(acknowledgement) = durable.acknowledgement {
-            self.acknowledged = Some((acknowledgement, self.shared.clock.elapsed()));
+            self.acknowledged = Some((acknowledgement, self.local.clock.elapsed()));
         }
         self.node.persisted(ack);
         if let Some((index, conf_state)) = self.applied_early.take() {
@@ -370,8 +378,8 @@ impl RaftStage {
     /// causes such a repeat. One per quarter heartbeat is still sent, in case the original was lost.
     fn repeats_acknowledgement(&mut self, message: &Message) -> bool {
         let Some(acknowledgement) = Acknowledgement::of(message) else { return false };
-        let now = self.shared.clock.elapsed();
-        let again = self.shared.config.heartbeat_interval / 4;
+        let now = self.local.clock.elapsed();
+        let again = self.local.config.heartbeat_interval / 4;
         if self.acknowledged.is_some_and(|(last, at)| last == acknowledgement && now < at + again) {
             return true;
         }
@@ -383,19 +391,19 @@ impl RaftStage {
     fn send(&mut self, messages: Vec<Message>) {
         let (configuration, me) = (self.node.configuration(), self.node.id());
         if let Some(commit) = commit_notices::sent_with_entries(&messages, configuration, me) {
-            self.shared.raft.set_sent_commit(commit);
+            self.consensus.raft.set_sent_commit(commit);
         }
         if messages.iter().all(|message| message.kind != MessageType::Snap) {
-            return self.shared.network.send(messages);
+            return self.local.network.send(messages);
         }
         let (snapshots, others): (Vec<_>, Vec<_>) =
             messages.into_iter().partition(|message| message.kind == MessageType::Snap);
         if !others.is_empty() {
-            self.shared.network.send(others);
+            self.local.network.send(others);
         }
         for message in snapshots {
             self.snapshots_sending += 1;
-            self.shared.to_backend.send(BackendInput::SendSnapshot(Box::new(message))).ok();
+            self.to_backend.send(BackendInput::SendSnapshot(Box::new(message))).ok();
         }
     }
 
@@ -422,8 +430,8 @@ impl RaftStage {
     }
 
     fn note_committed(&mut self, index: Index) {
-        self.shared.raft.set_committed(index);
-        self.shared.metrics.server.proposals_committed.set(index.0 as i64);
+        self.consensus.raft.set_committed(index);
+        self.local.metrics.server.proposals_committed.set(index.0 as i64);
     }
 
     /// Passes the applied index to the core and trims the in-memory log.
@@ -450,12 +458,12 @@ impl RaftStage {
         match self.node.apply_conf_change(change) {
             // A member of etcd lists the voters of its snapshots in any order.
             Ok(made) if made.is_equivalent(expected) => {}
-            Ok(made) => self.shared.fail(
+            Ok(made) => self.local.fail(
                 FailureKind::Apply,
                 format!("a configuration change led raft to {made:?}, and the members to {expected:?}"),
             ),
             Err(error) => {
-                self.shared.fail(FailureKind::Apply, format!("apply a configuration change: {error}"))
+                self.local.fail(FailureKind::Apply, format!("apply a configuration change: {error}"))
             }
         }
     }

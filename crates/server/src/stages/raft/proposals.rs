@@ -26,11 +26,11 @@ impl RaftStage {
         {
             return self.refuse(id, Error::NotLeader);
         }
-        let leader = match self.shared.raft.leader() {
+        let leader = match self.consensus.raft.leader() {
             Some(leader) if status.lead_transferee.is_none() => leader,
             _ => return self.park(id, proposal),
         };
-        if leader != self.shared.member_id && !self.shared.network.has_room(leader, proposal.len() as u64) {
+        if leader != self.local.member_id && !self.local.network.has_room(leader, proposal.len() as u64) {
             return self.refuse(id, Error::TooManyRequests);
         }
         if let Proposal::ConfChange(change) = &proposal
@@ -38,7 +38,7 @@ impl RaftStage {
         {
             return self.hold(HeldChange::Own(id, change.clone()));
         }
-        if !self.shared.waiters.note_proposed(id, status.hard_state.term) {
+        if !self.in_flight.waiters.note_proposed(id, status.hard_state.term) {
             return;
         }
         let proposed = match proposal {
@@ -49,7 +49,8 @@ impl RaftStage {
             tracing::debug!(%error, id, "a proposal was dropped");
             // A leader drops proposals if too many are uncommitted. A follower drops them if it has just lost
             // its leader.
-            let reason = if self.shared.is_leader() { Error::TooManyRequests } else { Error::LeaderChanged };
+            let reason =
+                if self.consensus.is_leader() { Error::TooManyRequests } else { Error::LeaderChanged };
             self.refuse(id, reason);
         }
     }
@@ -61,14 +62,14 @@ impl RaftStage {
     }
 
     fn refuse(&self, id: u64, reason: Error) {
-        self.shared.metrics.server.proposals_failed.inc();
-        self.shared.waiters.answer(id, Err(reason));
+        self.local.metrics.server.proposals_failed.inc();
+        self.in_flight.waiters.answer(id, Err(reason));
     }
 
     /// Retries the parked proposals that still have a waiter.
     pub(super) fn propose_parked(&mut self) {
         for (id, proposal) in self.parked.take() {
-            if self.shared.waiters.is_awaited(id) {
+            if self.in_flight.waiters.is_awaited(id) {
                 self.propose(id, proposal);
             }
         }
@@ -77,7 +78,7 @@ impl RaftStage {
     /// Returns whether an earlier membership change is unapplied. Raft would replace a second change with an
     /// empty entry, and its proposer would time out.
     fn must_wait_for_conf_change(&self) -> bool {
-        self.shared.is_leader() && self.node.has_pending_conf_change()
+        self.consensus.is_leader() && self.node.has_pending_conf_change()
     }
 
     pub(super) fn must_hold(&self, message: &Message) -> bool {
@@ -102,7 +103,7 @@ impl RaftStage {
     pub(super) fn release_changes(&mut self) {
         while !self.held_changes.is_empty() && !self.must_wait_for_conf_change() {
             match self.held_changes.pop_front().expect("the queue is not empty") {
-                HeldChange::Own(id, change) if self.shared.waiters.is_awaited(id) => {
+                HeldChange::Own(id, change) if self.in_flight.waiters.is_awaited(id) => {
                     self.propose(id, Proposal::ConfChange(change));
                 }
                 HeldChange::Own(..) => {}

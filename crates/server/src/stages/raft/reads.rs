@@ -12,16 +12,16 @@ impl RaftStage {
     /// Starts a round for all queued reads. They stay queued if there is no leader or a recent round is
     /// unanswered.
     pub(super) fn start_read_round(&mut self) {
-        let now = self.shared.clock.elapsed();
-        if self.shared.raft.leader().is_none() || self.reads.is_under_way(now) {
+        let now = self.local.clock.elapsed();
+        if self.consensus.raft.leader().is_none() || self.reads.is_under_way(now) {
             return;
         }
-        let waiters = self.shared.reads.take();
+        let waiters = self.in_flight.reads.take();
         if waiters.is_empty() {
             return;
         }
         // Request ids differ even across restarts, so a late answer to an earlier process cannot match.
-        let context = self.shared.request_ids.next();
+        let context = self.in_flight.request_ids.next();
         self.reads.begin(context, now, waiters);
         self.ask_read_index(context);
     }
@@ -37,20 +37,20 @@ impl RaftStage {
             waiters.into_iter().partition(|waiter| waiter.until == Until::Confirmed);
         read_waiters::answer(confirmed, &Ok(()));
         if !waiters.is_empty() {
-            self.shared.apply_waiters.wait(state.index, waiters, || self.shared.raft.applied());
+            self.in_flight.apply_waiters.wait(state.index, waiters, || self.consensus.raft.applied());
         }
         self.start_read_round();
     }
 
     pub(super) fn retry_reads(&mut self) {
         // A forged token can make its request wait for an index that is never reached.
-        self.shared.apply_waiters.drop_abandoned();
-        if self.shared.raft.leader().is_none() {
-            self.shared.reads.drop_abandoned();
+        self.in_flight.apply_waiters.drop_abandoned();
+        if self.consensus.raft.leader().is_none() {
+            self.in_flight.reads.drop_abandoned();
         }
         self.start_read_round();
-        if let Some(context) = self.reads.due(self.shared.clock.elapsed()) {
-            self.shared.metrics.server.slow_read_indexes.inc();
+        if let Some(context) = self.reads.due(self.local.clock.elapsed()) {
+            self.local.metrics.server.slow_read_indexes.inc();
             tracing::warn!(
                 sent_request_id = context,
                 retry_timeout = ?RETRY,
@@ -62,14 +62,14 @@ impl RaftStage {
 
     pub(super) fn fail_reads(&mut self, error: &Error) {
         let (rounds, waiters) = self.reads.take();
-        self.shared.metrics.server.read_indexes_failed.inc_by(rounds as u64);
+        self.local.metrics.server.read_indexes_failed.inc_by(rounds as u64);
         read_waiters::answer(waiters, &Err(error.clone()));
     }
 
     /// Sends the pending reads to a new leader, because the old one may never answer.
     pub(super) fn ask_new_leader_for_reads(&mut self) {
         self.start_read_round();
-        if let Some(context) = self.reads.for_new_leader(self.shared.clock.elapsed()) {
+        if let Some(context) = self.reads.for_new_leader(self.local.clock.elapsed()) {
             self.ask_read_index(context);
         }
     }

@@ -9,9 +9,9 @@ use crate::error::Error;
 impl RaftStage {
     pub(super) fn change_role(&mut self, state: SoftState) {
         let before = self.role.replace(state);
-        let me = self.shared.member_id;
-        let term = self.shared.raft.term();
-        let metrics = &self.shared.metrics.server;
+        let me = self.local.member_id;
+        let term = self.consensus.raft.term();
+        let metrics = &self.local.metrics.server;
         let led = before.is_some_and(|before| before.role == Role::Leader);
         let leads = state.role == Role::Leader;
         metrics.is_leader.set(i64::from(leads));
@@ -22,9 +22,9 @@ impl RaftStage {
         let leader = state.leader.map(MemberId);
         let leader_before = before.and_then(|before| before.leader).map(MemberId);
         // Publish the leader before demoting the lessor, or the apply stage could promote it again.
-        self.shared.raft.set_leader(leader);
+        self.consensus.raft.set_leader(leader);
         if led && !leads {
-            self.shared.lessor.demote();
+            self.store.lessor.demote();
             // Compat: the reads of a deposed leader fail. Reads on other members are retried with the next
             // leader.
             self.fail_reads(&Error::LeaderChanged);
@@ -34,14 +34,14 @@ impl RaftStage {
         }
         match (leader_before, leader) {
             (Some(old), Some(leader)) => {
-                self.shared.metrics.server.leader_changes_seen.inc();
+                self.local.metrics.server.leader_changes_seen.inc();
                 tracing::info!(
                     logger = "raft",
                     "raft.node: {me} changed leader from {old} to {leader} at term {term}"
                 );
             }
             (None, Some(leader)) => {
-                self.shared.metrics.server.leader_changes_seen.inc();
+                self.local.metrics.server.leader_changes_seen.inc();
                 tracing::info!(logger = "raft", "raft.node: {me} elected leader {leader} at term {term}");
             }
             (Some(lost), None) => {
@@ -49,7 +49,7 @@ impl RaftStage {
             }
             (None, None) => {}
         }
-        self.shared.note_leader(leader);
+        self.consensus.note_leader(leader);
         if leader.is_some() {
             self.propose_parked();
             self.release_changes();

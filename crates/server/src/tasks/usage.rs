@@ -1,19 +1,17 @@
-//! The usage thread: counts the store's contents at low priority, and publishes the report and its metrics.
+//! The usage worker: counts the store's contents, and publishes the report and its metrics.
 //!
-//! It only reads published views, so no stage waits for it. A simulation does not run it.
+//! It only reads published views, so no stage waits for it.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use usage::{Report, Tracker};
 
-use crate::stages::low_priority::{self, Throttle};
+use crate::background::{DutyCycle, Pace, Worker};
 use crate::state::metrics::UsageMetrics;
-use crate::state::shared::Shared;
+use crate::state::shared::{Local, Store};
 
 const TURN_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -21,59 +19,45 @@ const TURN_INTERVAL: Duration = Duration::from_secs(1);
 const BUSY_WRITES_PER_SEC: u64 = 10_000;
 const BUSY_TURN_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A running usage thread. Dropping it stops the thread after at most one more record.
-pub struct UsageThread {
-    is_stopping: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
+pub struct UsageWorker {
+    local: Arc<Local>,
+    store: Arc<Store>,
+    tracker: Tracker,
+    /// The pause before the current turn.
+    interval: Duration,
 }
 
-impl UsageThread {
-    pub fn start(shared: Arc<Shared>) -> std::io::Result<UsageThread> {
-        let is_stopping = Arc::new(AtomicBool::new(false));
-        let flag = is_stopping.clone();
-        let thread = low_priority::spawn("usage", move || run(&shared, &flag))?;
-        Ok(UsageThread { is_stopping, thread: Some(thread) })
+impl UsageWorker {
+    pub fn new(local: Arc<Local>, store: Arc<Store>) -> UsageWorker {
+        UsageWorker { local, store, tracker: Tracker::default(), interval: TURN_INTERVAL }
+    }
+
+    /// Publishes the report and its metrics. Returns the number of writes since the previous report.
+    fn publish(&self, report: Report) -> u64 {
+        let previous = self.store.usage.report().unwrap_or_default();
+        let writes = report.total.writes - previous.total.writes;
+        update_metrics(&self.local.metrics.usage, &previous, &report);
+        self.store.usage.publish(report);
+        writes
     }
 }
 
-impl Drop for UsageThread {
-    fn drop(&mut self) {
-        self.is_stopping.store(true, Ordering::Relaxed);
-        let Some(thread) = self.thread.take() else { return };
-        thread.thread().unpark();
-        if thread.join().is_err() {
-            tracing::error!(thread = "usage", "a thread ended by a panic");
-        }
+impl Worker for UsageWorker {
+    fn name(&self) -> &'static str {
+        "usage"
     }
-}
 
-fn run(shared: &Shared, is_stopping: &AtomicBool) {
-    let mut tracker = Tracker::default();
-    let mut interval = TURN_INTERVAL;
-    while !is_stopping.load(Ordering::Relaxed) {
-        let mut throttle = Throttle::begin();
-        let mut pause = || {
-            throttle.sleep_when_due();
-            if is_stopping.load(Ordering::Relaxed) {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
-        };
-        let writes = match tracker.turn(&shared.views, shared.clock.elapsed(), &mut pause) {
-            ControlFlow::Break(()) => return,
-            ControlFlow::Continue(None) => 0,
-            ControlFlow::Continue(Some(report)) => {
-                let previous = shared.usage.report().unwrap_or_default();
-                let writes = report.total.writes - previous.total.writes;
-                update_metrics(&shared.metrics.usage, &previous, &report);
-                shared.usage.publish(report);
-                writes
-            }
-        };
-        let is_busy = writes > BUSY_WRITES_PER_SEC * interval.as_secs();
-        interval = if is_busy { BUSY_TURN_INTERVAL } else { TURN_INTERVAL };
-        thread::park_timeout(interval);
+    fn duty_cycle(&self) -> DutyCycle {
+        DutyCycle::THROTTLED
+    }
+
+    fn turn(&mut self, pace: &mut Pace) -> ControlFlow<(), Duration> {
+        let now = self.local.clock.elapsed();
+        let report = self.tracker.turn(&self.store.views, now, &mut || pace.after_step())?;
+        let writes = report.map_or(0, |report| self.publish(report));
+        let is_busy = writes > BUSY_WRITES_PER_SEC * self.interval.as_secs();
+        self.interval = if is_busy { BUSY_TURN_INTERVAL } else { TURN_INTERVAL };
+        ControlFlow::Continue(self.interval)
     }
 }
 

@@ -1,19 +1,16 @@
-//! Low-priority threads for work that no put or get waits for: hashes, copies, snapshots.
-//!
-//! A low priority is not enough, because Linux lets a running thread keep its CPU for some milliseconds
-//! whatever its priority. Long jobs therefore also sleep briefly at intervals: see [`Throttle`].
+//! Low-priority threads. `api` and `peer` start them directly. Code that the simulator runs goes through
+//! `Background` instead.
 
 use std::env;
 use std::io;
 use std::sync::LazyLock;
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
 
 use disk::syscall_filter;
 use tokio::sync::oneshot;
 
+use super::allowance::Allowance;
 use crate::error::Error;
-use crate::state::allowance::Allowance;
 
 /// At this niceness a thread gets about a third of the CPU time of a competing normal thread. A higher value
 /// hurts: the thread may briefly hold a shared lock, and it also yields to all other programs. At 10,
@@ -22,44 +19,6 @@ const NICENESS: i32 = 5;
 
 /// The value `try` permits the probe of [`is_available`] in a service of systemd.
 const PROBE_VARIABLE: &str = "KELSON_LOW_PRIORITY";
-
-/// A throttled job sleeps for `SLEEP` after each `WORK`, about a tenth of its time.
-const WORK: Duration = Duration::from_millis(1);
-const SLEEP: Duration = Duration::from_micros(100);
-
-/// Steps of work between two readings of the clock.
-const PIECES: u32 = 32;
-
-/// Inserts short sleeps into a long job, so that other threads get the CPU.
-pub struct Throttle {
-    pieces: u32,
-    since: Instant,
-}
-
-impl Throttle {
-    pub fn begin() -> Throttle {
-        Throttle { pieces: 0, since: Instant::now() }
-    }
-
-    /// Sleeps if that is due. Call this after each small step of work.
-    pub fn sleep_when_due(&mut self) {
-        self.rest_when_due(|_| thread::sleep(SLEEP));
-    }
-
-    /// Works like [`Throttle::sleep_when_due`], but leaves the sleeping to `rest`, which gets the time worked.
-    pub fn rest_when_due(&mut self, rest: impl FnOnce(Duration)) {
-        self.pieces += 1;
-        if self.pieces < PIECES {
-            return;
-        }
-        self.pieces = 0;
-        let worked = self.since.elapsed();
-        if worked >= WORK {
-            rest(worked);
-            self.since = Instant::now();
-        }
-    }
-}
 
 /// Returns a check of whether the next TLS handshake may run at normal priority. A handshake takes up to a
 /// few milliseconds of CPU time.
@@ -74,23 +33,6 @@ pub fn spawn<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
     start(name, at_low_priority(work))
-}
-
-/// Runs `work(given)` on a new low-priority thread. Returns `given` with the error if the thread cannot
-/// start.
-pub fn spawn_with<A: Send + 'static, T: Send + 'static>(
-    name: &str,
-    given: A,
-    work: impl FnOnce(A) -> T + Send + 'static,
-) -> Result<JoinHandle<T>, (io::Error, A)> {
-    let (hand, take) = crossbeam_channel::bounded(1);
-    match spawn(name, move || work(take.recv().expect("the spawner sends the argument"))) {
-        Ok(thread) => {
-            hand.send(given).expect("the thread waits for it");
-            Ok(thread)
-        }
-        Err(error) => Err((error, given)),
-    }
 }
 
 fn start<T: Send + 'static>(

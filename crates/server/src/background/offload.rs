@@ -1,12 +1,12 @@
-//! Keeps work of unbounded size off the runtime's workers, which all clients share.
+//! Keeps work of unbounded size off the runtime's threads, which all clients share.
 
 use tokio::task::spawn_blocking;
 
 use crate::error::Error;
 
-/// A worker copies, checks or encodes at most this many keys or ids at a time, which takes under a millisecond.
+/// A thread of the runtime copies, checks or encodes at most this many keys or ids at a time, which takes under a millisecond.
 pub const INLINE_ITEMS_MAX: usize = 4096;
-/// A worker copies at most this many bytes at a time. Any single record is smaller by default.
+/// A thread of the runtime copies at most this many bytes at a time. Any single record is smaller by default.
 pub const INLINE_BYTES_MAX: usize = 4 << 20;
 
 /// Runs `work` on a blocking thread if `is_long`, and otherwise at once on this thread.
@@ -20,7 +20,7 @@ pub async fn offload_if<T: Send + 'static>(
     spawn_blocking(work).await.map_err(|_| Error::Stopped)
 }
 
-/// Returns whether these pieces are too many or too large for a worker. Looks at a bounded number of them.
+/// Returns whether these pieces are too many or too large for a thread of the runtime. Looks at a bounded number of them.
 pub fn is_bulky<'a>(pieces: impl IntoIterator<Item = &'a bytes::Bytes>) -> bool {
     let mut bytes = 0;
     pieces.into_iter().enumerate().any(|(count, piece)| {

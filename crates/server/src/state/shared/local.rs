@@ -1,0 +1,135 @@
+//! The local member: its ids, configuration and environment, and the signal that stops it.
+
+use std::sync::{Arc, Once};
+use std::time::Duration;
+
+use disk::Disk;
+use membership::{ClusterId, Member, MemberId};
+use mvcc::MvccError;
+use tokio::sync::watch;
+
+use crate::background::Background;
+use crate::config::Config;
+use crate::error::Error;
+use crate::network::Network;
+use crate::state::clock::Clock;
+use crate::state::conditions::Conditions;
+use crate::state::failure::{Failure, FailureKind};
+use crate::state::lost_data::Origin;
+use crate::state::metrics::Metrics;
+
+/// The state that every part of a member needs. None of it is replicated.
+pub struct Local {
+    pub config: Config,
+    pub member_id: MemberId,
+    pub cluster_id: ClusterId,
+    pub origin: Origin,
+    pub clock: Clock,
+    pub disk: Arc<dyn Disk>,
+    pub network: Arc<dyn Network>,
+    pub background: Background,
+    pub metrics: Metrics,
+    pub conditions: Conditions,
+    /// `Some` once the member begins to stop.
+    pub stop: watch::Sender<Option<StopReason>>,
+    /// Completes when the member has stopped for lost data.
+    pub loss_reported: Once,
+}
+
+/// Why the member stops.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StopReason {
+    Asked,
+    Failed(Failure),
+    /// It is no longer a member of its cluster.
+    Removed,
+}
+
+impl Local {
+    /// Signals a fatal error. The owner of the member must then stop it and end the process.
+    pub fn fail(&self, kind: FailureKind, error: String) {
+        tracing::error!(reason = error, "the member stops, because it cannot go on without risking data");
+        self.stop_with(StopReason::Failed(Failure { kind, error }));
+    }
+
+    /// Stops a member that was removed from its cluster. Compat: start scripts wait for the error's text.
+    pub fn stop_as_removed(&self) {
+        if self.stop.borrow().is_none() {
+            let error = "the member has been permanently removed from the cluster";
+            tracing::warn!(local_member_id = %self.member_id, error, "server error");
+            tracing::warn!("data-dir used by this member must be removed");
+        }
+        self.stop_with(StopReason::Removed);
+    }
+
+    /// Signals the member to stop. Keeps the first reason if called again.
+    pub fn stop_with(&self, reason: StopReason) {
+        self.stop.send_if_modified(|stop| match stop {
+            Some(_) => false,
+            None => {
+                *stop = Some(reason);
+                true
+            }
+        });
+    }
+
+    /// Converts the error of a failed read. An unreadable database file also stops the member.
+    pub fn read_error(&self, error: MvccError) -> Error {
+        match error {
+            MvccError::Compacted { .. } => Error::Compacted,
+            MvccError::FutureRevision { .. } => Error::FutureRevision,
+            MvccError::LeaseNotFound(_) => Error::LeaseNotFound,
+            MvccError::KeyNotFound => Error::KeyNotFound,
+            MvccError::Source(error) => self.file_error(&error),
+        }
+    }
+
+    /// Stops the member because the database file is unreadable. Returns the error for the client.
+    pub fn file_error(&self, error: &dyn std::error::Error) -> Error {
+        self.fail(FailureKind::Database, format!("read the database file: {error}"));
+        Error::Corrupt
+    }
+
+    /// Counts and logs a request that exceeded `--warning-apply-duration` while it was applied or read.
+    /// The time from arrival to answer has its own limit, `--warning-unary-request-duration`, which `api` checks.
+    ///
+    /// `describe` returns the request and the response as text. It can be costly, so it runs only for a slow request.
+    pub fn warn_when_slow(
+        &self,
+        took: Duration,
+        prefix: &str,
+        describe: impl FnOnce() -> (String, Option<String>),
+    ) {
+        let expected = self.config.warning_apply_duration;
+        if took > expected {
+            self.metrics.server.slow_apply.inc();
+            let (request, response) = describe();
+            tracing::warn!(
+                ?took,
+                expected_duration = ?expected,
+                prefix,
+                request,
+                response,
+                "apply request took too long"
+            );
+        }
+    }
+
+    /// Registers a new member, or its new URLs, with the network and the metrics.
+    pub fn note_peer(&self, member: &Member) {
+        let (me, id) = (self.member_id.to_string(), member.id.to_string());
+        self.metrics.server.known_peers.with_label_values(&[&me, &id]).set(1);
+        if member.id != self.member_id {
+            self.network.set_peer(member.id, &member.peer_urls);
+        }
+    }
+
+    /// Disconnects a removed member and updates the metrics.
+    pub fn forget_peer(&self, id: MemberId) {
+        let (me, gone) = (self.member_id.to_string(), id.to_string());
+        self.metrics.server.known_peers.with_label_values(&[&me, &gone]).set(0);
+        if id != self.member_id {
+            self.network.remove_peer(id);
+        }
+    }
+}
