@@ -15,7 +15,6 @@ mod history;
 mod member;
 mod network;
 mod progress;
-mod rng;
 mod world;
 
 use std::process::ExitCode;

@@ -9,11 +9,11 @@ use disk::MemDisk;
 use membership::MemberId;
 use mvcc::watch::{CancelReason, Filters, Output, Stream, WatchSpec, WatchStart};
 use server::{BootError, Clock, ClusterState, Config, Environment, Metrics, Server, Stage, Stages};
+use support::random::Rng;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use crate::network::Wires;
-use crate::rng::Rng;
 
 /// Small limits, so that a run rotates and purges WAL segments and sends snapshots.
 const LOG: wal::Options = wal::Options { segment_bytes: 16 << 10, zero_ahead_bytes: 512 };
@@ -104,7 +104,7 @@ impl Slot {
 
     /// Simulates a power cut, which loses all, none or a random subset of the unsynced writes.
     pub fn crash(&mut self, wires: &Wires, rng: &mut Rng) {
-        match rng.below(3) {
+        match rng.index(3) {
             0 => self.stop(wires, |_| false),
             1 => self.stop(wires, |_| true),
             _ => self.stop(wires, |_| rng.chance(500)),

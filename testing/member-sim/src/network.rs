@@ -10,8 +10,7 @@ use parking_lot::Mutex;
 use raft::{Message, MessageType, SnapshotStatus};
 use server::{Clock, ConnectionLoss, Server, SnapshotReader};
 use support::network::{Directory, Link, MemoryNetwork};
-
-use crate::rng::Rng;
+use support::random::Rng;
 
 /// Maximum delay of most messages. One in 200 may take up to the long delay.
 const DELAY_MICROS_MAX: usize = 3_000;
@@ -99,7 +98,7 @@ impl Wires {
     /// Returns a random running member.
     pub fn any_server(&self) -> Option<Server> {
         let running = self.servers();
-        self.state.lock().rng.pick(&running).cloned()
+        self.state.lock().rng.choose(&running).cloned()
     }
 
     pub fn cut(&self, from: MemberId, to: MemberId) {
@@ -129,7 +128,7 @@ impl Wires {
             let now = state.clock.elapsed();
             let due: Vec<usize> =
                 (0..state.in_flight.len()).filter(|&at| state.in_flight[at].due <= now).collect();
-            let Some(&at) = state.rng.pick(&due) else { return false };
+            let Some(&at) = state.rng.choose(&due) else { return false };
             let in_flight = state.in_flight.swap_remove(at);
             let is_cut = state.cut.contains(&(in_flight.from, in_flight.to));
             let server = if is_cut { None } else { state.members.servers.get(&in_flight.to).cloned() };
@@ -181,7 +180,7 @@ fn deliver_snapshot(server: &Server, message: Message, file: &[u8]) -> bool {
 impl State {
     fn delay(&mut self) -> Duration {
         let limit = if self.rng.chance(5) { LONG_DELAY_MICROS_MAX } else { DELAY_MICROS_MAX };
-        self.clock.elapsed() + Duration::from_micros(self.rng.below(limit) as u64)
+        self.clock.elapsed() + Duration::from_micros(self.rng.index(limit) as u64)
     }
 
     fn enqueue(&mut self, from: MemberId, payload: &Payload, to: MemberId) {

@@ -16,6 +16,7 @@ use membership::MemberId;
 use mvcc::ReadAt;
 use parking_lot::Mutex;
 use server::{Clock, ClusterState, Server, Stage, StopReason};
+use support::random::Rng;
 use tokio::runtime::Handle;
 use tokio::task::{JoinSet, yield_now};
 
@@ -26,7 +27,6 @@ use crate::history::{Call, History, Outcome};
 use crate::member::{Slot, url};
 use crate::network::Wires;
 use crate::progress;
-use crate::rng::Rng;
 
 /// Maximum number of concurrent client calls.
 const CALLS_MAX: usize = 40;
@@ -104,21 +104,26 @@ impl Drop for World {
     }
 }
 
+/// Returns the generator of a seed. Changing this mapping would make the seeds that tests name run differently.
+fn generator(seed: u64) -> Rng {
+    Rng::from_state(seed.wrapping_mul(0x2545_F491_4F6C_DD1D) ^ 0x9E37_79B9_7F4A_7C15)
+}
+
 impl World {
     pub fn new(seed: u64) -> World {
-        let mut rng = Rng::new(seed);
+        let mut rng = generator(seed);
         let clock = Clock::simulated();
-        let wires = Wires::new(rng.fork(), clock.clone());
-        let size = *rng.pick(&[1, 3, 3, 3, 5]).expect("there are sizes");
+        let wires = Wires::new(generator(rng.draw()), clock.clone());
+        let size = rng.pick(&[1, 3, 3, 3, 5]);
         let all: Vec<usize> = (0..size).collect();
         let quota_bytes = space::draw_quota(seed);
         let slots = all.iter().map(|&n| Slot::new(n, &all, ClusterState::New, quota_bytes)).collect();
         {
             let mut state = wires.state.lock();
-            state.loss = *rng.pick(&[0, 0, 5, 30]).expect("there are rates");
-            state.duplicates = *rng.pick(&[0, 5, 20]).expect("there are rates");
+            state.loss = rng.pick(&[0, 0, 5, 30]);
+            state.duplicates = rng.pick(&[0, 5, 20]);
         }
-        let large_values = *rng.pick(&[0, 0, 100]).expect("there are rates");
+        let large_values = rng.pick(&[0, 0, 100]);
         World {
             rng,
             recorder: Recorder { records: Arc::default(), clock: clock.clone() },
@@ -189,7 +194,7 @@ impl World {
     }
 
     async fn step(&mut self, injects_faults: bool) -> Result<(), String> {
-        match self.rng.below(100) {
+        match self.rng.index(100) {
             0..55 => {
                 for _ in 0..TURNS {
                     self.take_turn()?;
@@ -199,7 +204,7 @@ impl World {
                 self.wires.deliver_one();
             }
             80..92 => {
-                let micros = 200 + self.rng.below(4_000) as u64;
+                let micros = 200 + self.rng.below(4_000);
                 self.advance_time(Duration::from_micros(micros)).await;
             }
             92..97 => self.start_call(),
@@ -248,8 +253,8 @@ impl World {
     fn take_turn(&mut self) -> Result<(), String> {
         let now = self.clock.elapsed();
         let running = self.running();
-        let Some(&at) = self.rng.pick(&running) else { return Ok(()) };
-        let stage = Stage::ALL[self.rng.below(Stage::ALL.len())];
+        let Some(&at) = self.rng.choose(&running) else { return Ok(()) };
+        let stage = Stage::ALL[self.rng.index(Stage::ALL.len())];
         let slot = &mut self.slots[at];
         if now < slot.paused_until || (stage == slot.stalled.0 && now < slot.stalled.1) {
             return Ok(());
@@ -337,38 +342,38 @@ impl World {
             return;
         }
         let running = self.running();
-        let Some(&at) = self.rng.pick(&running) else { return };
+        let Some(&at) = self.rng.choose(&running) else { return };
         let Some(server) = self.server(at).cloned() else { return };
         let call = self.draw_call(&server);
         self.calls.spawn(client::call(server, call, self.recorder.clone()));
     }
 
     fn draw_call(&mut self, server: &Server) -> Call {
-        let key = Bytes::from(format!("k{}", self.rng.below(KEYS)));
+        let key = Bytes::from(format!("k{}", self.rng.index(KEYS)));
         // Leased keys have their own names, so that clients never delete them.
-        let leased = Bytes::from(format!("l{}", self.rng.below(KEYS)));
+        let leased = Bytes::from(format!("l{}", self.rng.index(KEYS)));
         let value = self.draw_value();
         let revision = server.view().revision().to_wire();
-        match self.rng.below(100) {
+        match self.rng.index(100) {
             0..30 => Call::Put { key, value, lease: 0 },
             30..38 => Call::Delete { key },
             38..56 => {
-                let back = self.rng.below(8) as i64;
+                let back = self.rng.index(8) as i64;
                 Call::Cas { key, expected: (revision - back).max(0), value }
             }
             56..78 => Call::Get { key, linearizable: true },
             78..84 => Call::Get { key, linearizable: false },
-            84..88 => Call::Grant { ttl_secs: 2 + self.rng.below(4) as i64 },
+            84..88 => Call::Grant { ttl_secs: 2 + self.rng.index(4) as i64 },
             88..94 => {
                 self.refresh_leases();
-                match self.rng.pick(&self.leases) {
+                match self.rng.choose(&self.leases) {
                     Some(&lease) => Call::Put { key: leased, value, lease },
                     None => Call::Put { key, value, lease: 0 },
                 }
             }
             94..98 => {
                 self.refresh_leases();
-                match self.rng.pick(&self.leases) {
+                match self.rng.choose(&self.leases) {
                     Some(&lease) => Call::KeepAlive { lease },
                     None => Call::Get { key, linearizable: true },
                 }
@@ -390,7 +395,7 @@ impl World {
         if self.quota_bytes.is_some() {
             value.resize(space::VALUE_BYTES, b'.');
         } else if self.rng.chance(self.large_values) {
-            let len = self.rng.below(LARGE_VALUE_MAX);
+            let len = self.rng.index(LARGE_VALUE_MAX);
             value.resize(len.max(value.len()), b'.');
         }
         value.into()
@@ -412,20 +417,20 @@ impl World {
         let down: Vec<usize> = (0..self.slots.len())
             .filter(|&at| self.slots[at].process.is_none() && !self.slots[at].is_retired)
             .collect();
-        match self.rng.below(15) {
+        match self.rng.index(15) {
             0 | 1 => {
-                if let Some(&at) = self.rng.pick(&running) {
+                if let Some(&at) = self.rng.choose(&running) {
                     self.slots[at].crash(&self.wires, &mut self.rng);
                     self.report.crashes += 1;
                 }
             }
             2 => {
-                if let Some(&at) = self.rng.pick(&running) {
+                if let Some(&at) = self.rng.choose(&running) {
                     self.slots[at].end(&self.wires);
                 }
             }
             3..6 => {
-                if let Some(&at) = self.rng.pick(&down) {
+                if let Some(&at) = self.rng.choose(&down) {
                     self.start(at)?;
                 }
             }
@@ -433,22 +438,22 @@ impl World {
             7 => self.cut_one_way(),
             8 | 9 => self.wires.heal(),
             10 => {
-                let until = self.clock.elapsed() + Duration::from_millis(200 + self.rng.below(4_000) as u64);
-                if let Some(&at) = self.rng.pick(&running) {
-                    match self.rng.below(2) {
+                let until = self.clock.elapsed() + Duration::from_millis(200 + self.rng.below(4_000));
+                if let Some(&at) = self.rng.choose(&running) {
+                    match self.rng.index(2) {
                         0 => self.slots[at].paused_until = until,
                         _ => {
                             let stages = [Stage::Log, Stage::Apply, Stage::Backend];
-                            let stage = *self.rng.pick(&stages).expect("there are stages");
+                            let stage = self.rng.pick(&stages);
                             self.slots[at].stalled = (stage, until);
                         }
                     }
                 }
             }
             11 => {
-                if let Some(&at) = self.rng.pick(&running) {
+                if let Some(&at) = self.rng.choose(&running) {
                     let points = [FaultPoint::Sync, FaultPoint::Write, FaultPoint::SyncDir];
-                    let point = *self.rng.pick(&points).expect("there are points");
+                    let point = self.rng.pick(&points);
                     self.slots[at].disk.inject(Fault::eio(point));
                     self.slots[at].disk_fails = true;
                 }
@@ -466,7 +471,7 @@ impl World {
 
     fn cut_off_one(&mut self) {
         let ids = self.ids();
-        let Some(&one) = self.rng.pick(&ids) else { return };
+        let Some(&one) = self.rng.choose(&ids) else { return };
         for &other in ids.iter().filter(|other| **other != one) {
             self.wires.cut(one, other);
             self.wires.cut(other, one);
@@ -476,7 +481,7 @@ impl World {
 
     fn cut_one_way(&mut self) {
         let ids = self.ids();
-        if let (Some(&from), Some(&to)) = (self.rng.pick(&ids), self.rng.pick(&ids)) {
+        if let (Some(&from), Some(&to)) = (self.rng.choose(&ids), self.rng.choose(&ids)) {
             self.wires.cut(from, to);
             self.report.cuts += 1;
         }
@@ -485,7 +490,7 @@ impl World {
     /// Sends a random member a possibly false hint that another member's process has exited.
     fn hint(&mut self) {
         let ids = self.ids();
-        if let (Some(&about), Some(&to)) = (self.rng.pick(&ids), self.rng.pick(&ids)) {
+        if let (Some(&about), Some(&to)) = (self.rng.choose(&ids), self.rng.choose(&ids)) {
             self.wires.hint(about, to);
         }
     }
@@ -495,7 +500,7 @@ impl World {
             return;
         }
         let number = self.slots.len();
-        let leaving = if self.rng.chance(700) { self.rng.pick(&self.ids()).copied() } else { None };
+        let leaving = if self.rng.chance(700) { self.rng.choose(&self.ids()).copied() } else { None };
         let orders = self.orders.clone();
         self.report.changes += 1;
         tokio::spawn(admin::replace(self.wires.clone(), number, url(number), leaving, orders));
