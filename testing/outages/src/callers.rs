@@ -1,16 +1,17 @@
 //! One caller that asks for much or stops reading, and a large snapshot for a member of etcd.
 
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::TcpStream;
 use std::thread;
 
 use serde_json::{Value, json};
 use support::failure::{Outcome, fail};
+use support::member::sum_of_metric;
 
 use crate::beside_etcd::{Service, compare};
 use crate::evidence::{Condition, expect_parts};
 use crate::member::{Member, WAIT, cluster, plan, start_all};
-use crate::{Scenario, Site, http};
+use crate::{Scenario, Site, gateway};
 
 pub const SCENARIOS: &[Scenario] = &[
     ("txn-range-compare", |site| compare(site, Service::Right, txn_range_compare)),
@@ -23,19 +24,17 @@ const MIB: usize = 1 << 20;
 
 // The keys and values of JSON requests are written in base64. Any four letters or digits are three bytes.
 
-fn post(member: &Member, path: &str, request: &Value) -> Outcome<String> {
-    http::request(member.port, &format!("POST /v3/{path}"), &request.to_string())
+fn post(member: &Member, method: &str, request: &Value) -> Outcome<String> {
+    gateway::post(member.client_url, method, &request.to_string())
 }
 
 /// Puts a value, and retries while the machine is overloaded.
 fn put(member: &Member, key: &str, value: &str) -> Outcome {
-    write(member, "kv/put", &json!({ "key": key, "value": value }))
+    write(member, "put", &json!({ "key": key, "value": value }))
 }
 
-fn write(member: &Member, path: &str, request: &Value) -> Outcome {
-    WAIT.until(path, || {
-        post(member, path, request).map(|response| response.contains("\"revision\"").then_some(()))
-    })
+fn write(member: &Member, method: &str, request: &Value) -> Outcome {
+    WAIT.until_true(method, || Ok(post(member, method, request)?.contains("\"revision\"")))
 }
 
 /// Writes a value of 192 KiB to `key(n)` for each `n`, `mib` in all.
@@ -49,7 +48,7 @@ fn txn_range_compare(site: &Site) -> Outcome<Service> {
     let [a] = cluster(site, &[])?;
     for batch in 0..40 {
         let put = |n| json!({ "request_put": { "key": format!("keys{batch:04}{n:04}"), "value": "AAAA" } });
-        write(&a, "kv/txn", &json!({ "success": (0..128).map(put).collect::<Vec<_>>() }))?;
+        write(&a, "txn", &json!({ "success": (0..128).map(put).collect::<Vec<_>>() }))?;
     }
     let compare = json!({ "key": "keys", "range_end": "keyt", "target": "VALUE", "value": "AAAA" });
     let count = thread::available_parallelism()?.get() + 1;
@@ -57,7 +56,7 @@ fn txn_range_compare(site: &Site) -> Outcome<Service> {
     for round in 0..20 {
         let txn = json!({ "compare": vec![&compare; 4 << round.min(5)] });
         let (is_served, responses) = thread::scope(|scope| {
-            let txns: Vec<_> = (0..count).map(|_| scope.spawn(|| post(&a, "kv/txn", &txn))).collect();
+            let txns: Vec<_> = (0..count).map(|_| scope.spawn(|| post(&a, "txn", &txn))).collect();
             let is_served = serves_beside_txns(&a, count, || txns.iter().any(|txn| txn.is_finished()));
             (is_served, txns.into_iter().map(|txn| txn.join()).collect::<Vec<_>>())
         });
@@ -81,17 +80,13 @@ fn serves_beside_txns(member: &Member, count: usize, has_one_ended: impl Fn() ->
             return Ok(false);
         }
     }
-    let response = post(member, "kv/range", &json!({ "key": "keys00000000", "serializable": true }))?;
+    let response = post(member, "range", &json!({ "key": "keys00000000", "serializable": true }))?;
     Ok(response.contains(r#""value":"AAAA""#) && running_txns(member)? >= count)
 }
 
 fn running_txns(member: &Member) -> Outcome<usize> {
-    let page = http::request(member.port, "GET /metrics", "")?;
-    let sum = |name: &str| -> usize {
-        let lines =
-            page.lines().filter(|line| line.starts_with(name) && line.contains(r#"grpc_method="Txn""#));
-        lines.filter_map(|line| line.rsplit(' ').next()?.parse::<usize>().ok()).sum()
-    };
+    let page = member.page("/metrics")?;
+    let sum = |name| sum_of_metric(&page, name, &[r#"grpc_method="Txn""#]) as usize;
     Ok(sum("grpc_server_started_total").saturating_sub(sum("grpc_server_handled_total")))
 }
 
@@ -100,7 +95,7 @@ fn stalled_snapshot(site: &Site) -> Outcome<Service> {
     let [mut a] = cluster(site, &[])?;
     // More than the sockets buffer.
     fill(&a, 12, |n| format!("keys{n:04}"))?;
-    let mut client = TcpStream::connect((Ipv4Addr::LOCALHOST, a.port))?;
+    let mut client = TcpStream::connect(a.client_url.address)?;
     client.write_all(
         b"POST /v3/maintenance/snapshot HTTP/1.0\r\nHost: 127.0.0.1\r\nContent-Length: 2\r\n\r\n{}",
     )?;
@@ -123,7 +118,7 @@ fn stalled_snapshot(site: &Site) -> Outcome<Service> {
 /// A member of etcd receives a file that is mostly free pages, and larger than its quota. The remedy in
 /// docs/mixed-clusters.md ends its alarm.
 fn free_pages_to_etcd(site: &Site) -> Outcome<Service> {
-    let mut members = plan(site, "http")?;
+    let mut members = plan(site)?;
     for member in &mut members {
         member.flag("--snapshot-count=1").flag("--snapshot-catchup-entries=1");
         // The leader must keep its free pages.
@@ -131,7 +126,7 @@ fn free_pages_to_etcd(site: &Site) -> Outcome<Service> {
             member.flag("--maintenance=etcd");
         }
     }
-    members[2].site.programs.clone_from(&site.etcd_programs);
+    members[2].programs.clone_from(&site.etcd_programs);
     members[2].flag(format!("--quota-backend-bytes={MIB}"));
     start_all(&mut members)?;
     let [a, _b, mut c] = members;
@@ -142,7 +137,7 @@ fn free_pages_to_etcd(site: &Site) -> Outcome<Service> {
     c.start()?;
     c.wait_for_lines(1, &["applied snapshot"])?;
     WAIT.until("the alarm", || {
-        http::can_write(c.port);
+        gateway::can_write(c.client_url);
         a.run("etcdctl alarm list").map(|alarms| alarms.stdout.contains("NOSPACE").then_some(()))
     })?;
     c.run("etcdctl defrag")?;

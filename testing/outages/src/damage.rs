@@ -5,13 +5,12 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use rustix::process::Signal;
 use support::failure::{Outcome, fail};
 
 use crate::beside_etcd::{Service, compare};
 use crate::evidence::expect_parts;
 use crate::member::{Member, WAIT, cluster, start_all};
-use crate::{Scenario, Site, http};
+use crate::{Scenario, Site, gateway};
 
 pub const SCENARIOS: &[Scenario] = &[
     ("branch-sector", |site| compare(site, Service::Refused, branch_sector)),
@@ -34,21 +33,18 @@ fn value() -> String {
 fn fill(member: &Member, numbers: std::ops::Range<usize>) -> Outcome {
     numbers.into_iter().try_for_each(|number| {
         let body = format!(r#"{{"key":"{number:04}","value":"{}"}}"#, value());
-        let is_done =
-            || http::request(member.port, "POST /v3/kv/put", &body).map(|it| it.contains("revision"));
-        WAIT.until("a put", || is_done().map(|is_done| is_done.then_some(())))
+        WAIT.until_true("a put", || Ok(gateway::call(member.client_url, "put", &body)?.is_some()))
     })
 }
 
 /// Waits for the member to exit, or judges its first answer to a read of all keys.
 fn service(member: &mut Member, keys: usize) -> Outcome<Service> {
-    let port = member.port;
     WAIT.until("an answer or an exit", || {
-        if member.process().exit_status()?.is_some() {
+        if member.process()?.exit_status()?.is_some() {
             return Ok(Some(Service::Refused));
         }
         let body = r#"{"key":"AA==","range_end":"AA==","serializable":true}"#;
-        let answer = http::request(port, "POST /v3/kv/range", body).unwrap_or_default();
+        let answer = gateway::post(member.client_url, "range", body).unwrap_or_default();
         let is_complete = answer.matches(&value()).count() == keys;
         Ok(answer.contains("\"header\"").then_some(if is_complete { Service::Right } else { Service::Wrong }))
     })
@@ -58,7 +54,7 @@ fn service(member: &mut Member, keys: usize) -> Outcome<Service> {
 fn stopped_with(site: &Site, keys: usize) -> Outcome<Member> {
     let [mut member] = cluster(site, &[])?;
     fill(&member, 0..keys)?;
-    member.process().stop(Signal::TERM)?;
+    member.terminate()?;
     Ok(member)
 }
 
@@ -74,12 +70,12 @@ impl Image {
     }
 
     fn database(member: &Member) -> Outcome<Image> {
-        Image::read(member.data_dir().join("member/snap/db"))
+        Image::read(member.data_dir.join("member/snap/db"))
     }
 
     /// Reads the first megabyte of the log, which holds all its records.
     fn log(member: &Member) -> Outcome<Image> {
-        let (path, mut bytes) = (member.data_dir().join("member/wal").join(FIRST_SEGMENT), vec![0; 1 << 20]);
+        let (path, mut bytes) = (member.data_dir.join("member/wal").join(FIRST_SEGMENT), vec![0; 1 << 20]);
         fs::File::open(&path)?.read_exact_at(&mut bytes, 0)?;
         Ok(Image { path, bytes })
     }
@@ -151,7 +147,7 @@ fn branch_sector(site: &Site) -> Outcome<Service> {
     for tool in
         ["defrag --data-dir=data", "hashkv data/member/snap/db", "snapshot status data/member/snap/db"]
     {
-        let mut command = Command::new(site.programs.join("etcdutl"));
+        let mut command = Command::new(&site.programs.etcdutl);
         let output = command.args(tool.split(' ')).current_dir(&member.dir).output()?;
         if output.status.success() {
             return Ok(Service::Wrong);
@@ -190,7 +186,7 @@ fn log_hole(site: &Site, database: DatabaseFile) -> Outcome<Service> {
     let old = Image::database(&member)?;
     member.serve()?;
     fill(&member, 10..60)?;
-    member.process().stop(Signal::TERM)?;
+    member.terminate()?;
     if database == DatabaseFile::Old {
         fs::write(&old.path, &old.bytes)?;
     }
@@ -203,7 +199,7 @@ fn log_hole(site: &Site, database: DatabaseFile) -> Outcome<Service> {
     if !site.is_kelson() {
         WAIT.until("etcd to open its log", || {
             let has_opened = member.log().contains("restarting local member");
-            member.process().exit_status().map(|exit| (has_opened || exit.is_some()).then_some(()))
+            member.process()?.exit_status().map(|exit| (has_opened || exit.is_some()).then_some(()))
         })?;
     } else if service(&mut member, 60)? == Service::Refused {
         member.exits(&[&format!("{FIRST_SEGMENT} is damaged at byte {hole}"), "no torn write"])?;
@@ -211,7 +207,7 @@ fn log_hole(site: &Site, database: DatabaseFile) -> Outcome<Service> {
         return Ok(Service::Wrong);
     }
     member.kill();
-    let is_kept = is_kept(&member.data_dir().join("member/wal"), &log.bytes[later..later + 64])?;
+    let is_kept = is_kept(&member.data_dir.join("member/wal"), &log.bytes[later..later + 64])?;
     Ok(if is_kept { Service::Refused } else { Service::Wrong })
 }
 
@@ -222,21 +218,21 @@ fn log_foreign_tail(site: &Site) -> Outcome<Service> {
     log.overwrite(log.log_end(), &foreign)?;
     member.start()?;
     let service = service(&mut member, 20)?;
-    Ok(if is_kept(&member.data_dir().join("member/wal"), &foreign)? { service } else { Service::Wrong })
+    Ok(if is_kept(&member.data_dir.join("member/wal"), &foreign)? { service } else { Service::Wrong })
 }
 
 /// All members lose power during a large write, of which only the first sector does not reach the disk.
 fn torn_write_everywhere(site: &Site) -> Outcome<Service> {
     let mut members = cluster::<3>(site, &[])?;
     fill(&members[0], 0..10)?;
-    members.iter_mut().for_each(Member::kill);
+    members.iter_mut().for_each(|member| member.kill());
     let before = members.iter().map(|member| Ok((Image::database(member)?, Image::log(member)?.log_end())));
     let before = before.collect::<Outcome<Vec<_>>>()?;
     // The records of a second run stand for the write.
     start_all(&mut members)?;
     fill(&members[0], 10..30)?;
     members.iter_mut().try_for_each(Member::wait_for_write)?;
-    members.iter_mut().for_each(Member::kill);
+    members.iter_mut().for_each(|member| member.kill());
     for (member, (database, end)) in members.iter().zip(before) {
         fs::write(&database.path, &database.bytes)?;
         Image::log(member)?.overwrite(end, &SECTOR[end % SECTOR.len()..])?;

@@ -5,7 +5,7 @@ use support::failure::{Outcome, fail};
 use crate::beside_etcd::{Service, compare};
 use crate::member::{Member, cluster};
 use crate::space::status;
-use crate::{Scenario, Site, http};
+use crate::{Scenario, Site, gateway};
 
 pub const SCENARIOS: &[Scenario] = &[
     ("defrag-of-full-pages", |site| compare(site, Service::Right, full_pages)),
@@ -18,7 +18,7 @@ pub const SCENARIOS: &[Scenario] = &[
 fn full_pages(site: &Site) -> Outcome<Service> {
     let [a] = cluster(site, &[])?;
     for first in (0..600).step_by(100) {
-        http::put_all(a.port, (first..first + 100).map(|n| format!("{}/{n:04}", n % 4)), 1250)?;
+        gateway::put_all(a.client_url, (first..first + 100).map(|n| format!("{}/{n:04}", n % 4)), 1250)?;
     }
     a.run("etcdctl del --prefix 0/")?;
     a.write_and_compact()?;
@@ -32,7 +32,7 @@ fn full_pages(site: &Site) -> Outcome<Service> {
 fn beside_writes(site: &Site) -> Outcome<Service> {
     let [a] = cluster(site, &[])?;
     for n in 0..8 {
-        http::put_all(a.port, [format!("big{n}")], 1_000_000)?;
+        gateway::put_all(a.client_url, [format!("big{n}")], 1_000_000)?;
     }
     std::thread::scope(|scope| {
         let defrag = scope.spawn(|| a.run("etcdctl defrag").is_ok());
@@ -50,7 +50,7 @@ fn in_turns(site: &Site) -> Outcome<Service> {
     let flags = ["--quota-backend-bytes=20000000", "--election-timeout=10000", "--heartbeat-interval=200"];
     let mut members: [Member; 3] = cluster(site, &flags)?;
     for _ in 0..20 {
-        http::put_all(members[0].port, ["big".to_owned()], 100_000)?;
+        gateway::put_all(members[0].client_url, ["big".to_owned()], 100_000)?;
     }
     members[0].write_and_compact()?;
     if site.is_kelson() {
@@ -78,6 +78,6 @@ impl Member {
     /// The write comes first, because a compaction keeps the tombstones of its own revision.
     fn write_and_compact(&self) -> Outcome {
         self.run("etcdctl put k v")?;
-        if http::compact_all(self.port)? { Ok(()) } else { fail("the compaction was refused") }
+        if gateway::compact_all(self.client_url)? { Ok(()) } else { fail("the compaction was refused") }
     }
 }

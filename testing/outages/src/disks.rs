@@ -6,10 +6,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use support::failure::Outcome;
-use support::process::Signal;
 
 use crate::evidence::{Condition, READ_ONLY, expect_parts};
-use crate::http::Clients;
+use crate::gateway::Clients;
 use crate::member::{WAIT, cluster};
 use crate::{Scenario, Site, remedy};
 
@@ -44,7 +43,7 @@ fn slow_wal_dir(site: &Site) -> Outcome {
     let [mut a] = cluster(site, &["--wal-dir=second-disk"])?;
     a.inject("slow-wal")?;
     a.suffers(SLOW, &["second-disk"])?;
-    let clients = Clients::start(a.port);
+    let clients = Clients::start(a.client_url);
     WAIT.until("a report of the slow disk alone", || {
         a.readyz().map(|page| (page.contains("second-disk") && !page.contains("member/snap")).then_some(()))
     })?;
@@ -56,8 +55,8 @@ fn slow_wal_dir(site: &Site) -> Outcome {
 fn corrupt(site: &Site) -> Outcome {
     let [mut a, _b, mut c] = cluster(site, &["--corrupt-check-time=5s"])?;
     c.run(&format!("etcdctl put marker {MARKER}"))?;
-    c.process().stop(Signal::TERM)?;
-    damage(&c.data_dir().join("member/snap/db"))?;
+    c.terminate()?;
+    damage(&c.data_dir.join("member/snap/db"))?;
     c.start()?;
     let help = a.suffers(READ_ONLY, &["CORRUPT", "etcdctl member remove", "etcdctl member add"])?;
     a.run(remedy::command(&help, "etcdctl endpoint hashkv")?)?;
@@ -73,8 +72,8 @@ fn damaged_wal(site: &Site) -> Outcome {
     c.run(&format!("etcdctl put marker {MARKER}"))?;
     // Damage at the very end would count as a torn write.
     c.run(&format!("etcdctl put later {}", "x".repeat(10_000)))?;
-    c.process().stop(Signal::TERM)?;
-    damage(&c.data_dir().join("member/wal/0000000000000000-0000000000000000.wal"))?;
+    c.terminate()?;
+    damage(&c.data_dir.join("member/wal/0000000000000000-0000000000000000.wal"))?;
     c.start()?;
     let help = c.exits(&[
         "the write-ahead log is damaged",
@@ -89,7 +88,7 @@ fn unmounted_wal(site: &Site) -> Outcome {
     let [mut a] = cluster(site, &["--wal-dir=second-disk"])?;
     // A signal before this line ends the member without a write to the database file.
     a.wait_for_lines(1, &["successfully notified init daemon"])?;
-    a.process().stop(Signal::TERM)?;
+    a.terminate()?;
     fs::rename(a.dir.join("second-disk"), a.dir.join("away"))?;
     a.start()?;
     a.exits(&["no write-ahead log in", "delete nothing yet", "findmnt"])?;
@@ -99,7 +98,7 @@ fn unmounted_wal(site: &Site) -> Outcome {
 
 fn failing_disk(site: &Site, fault: &str, expected: &[&str]) -> Outcome {
     let [mut a] = cluster(site, &[])?;
-    let _clients = Clients::start(a.port);
+    let _clients = Clients::start(a.client_url);
     a.inject(fault)?;
     a.exits(expected)?;
     a.start()?;

@@ -4,8 +4,9 @@ use std::fs;
 
 use serde_json::Value;
 use support::failure::{Outcome, fail};
+use support::http;
 
-use crate::http::{self, Clients};
+use crate::gateway::Clients;
 use crate::member::{Member, WAIT};
 
 /// So many lines must be enough to find the cause and the next command.
@@ -49,14 +50,10 @@ pub fn help_of(line: &str) -> Outcome<String> {
 }
 
 impl Member {
-    pub fn log(&mut self) -> String {
-        self.process().log.current_run()
-    }
-
     /// Waits for `count` lines that contain all `parts`, and returns their numbers.
     pub fn wait_for_lines(&mut self, count: usize, parts: &[&str]) -> Outcome<Vec<usize>> {
         let goal = format!("{count} lines with {parts:?}");
-        self.process().wait_until(&goal, WAIT, |log| find(&log.current_run(), parts).len() >= count)?;
+        self.process()?.wait_until(&goal, WAIT, |log| find(&log.current_run(), parts).len() >= count)?;
         Ok(find(&self.log(), parts))
     }
 
@@ -74,7 +71,7 @@ impl Member {
 
     /// Checks that the condition shows and repeats while clients keep trying. Returns its help.
     pub fn suffers(&mut self, condition: Condition, facts: &[&str]) -> Outcome<String> {
-        let _clients = Clients::start(self.port);
+        let _clients = Clients::start(self.client_url);
         self.shows(condition, facts)?;
         self.repeats(condition, facts)
     }
@@ -97,7 +94,7 @@ impl Member {
                 return Ok(help);
             }
         }
-        Err(self.process().failure(format!("{parts:?} did not stay among the last lines")))
+        Err(self.failure(format!("{parts:?} did not stay among the last lines")))
     }
 
     /// Waits for the end of the condition, and for a successful write.
@@ -105,26 +102,26 @@ impl Member {
         self.wait_for_lines(1, &[&format!("resolved: {message}"), r#""lasted":"#])?;
         self.wait_for_metric(kind, 0)?;
         let line = format!("[!]{kind}");
-        WAIT.until("a clean /readyz", || self.readyz().map(|page| (!page.contains(&line)).then_some(())))?;
+        WAIT.until_true("a clean /readyz", || Ok(!self.readyz()?.contains(&line)))?;
         self.wait_for_write()
     }
 
     /// Waits for the exit. One of the last lines must contain all `parts`; returns its help.
     pub fn exits(&mut self, parts: &[&str]) -> Outcome<String> {
-        self.process().wait_for_exit(WAIT)?;
+        self.wait_for_exit()?;
         let log = self.log();
         let help = self.read_tail(&log.lines().collect::<Vec<_>>(), parts)?;
-        help.ok_or_else(|| self.process().failure(format!("none of the last lines has {parts:?}")))
+        help.ok_or_else(|| self.failure(format!("none of the last lines has {parts:?}")))
     }
 
     pub fn wait_for_metric(&mut self, kind: &str, value: u8) -> Outcome {
-        let (port, line) = (self.port, format!("kelson_condition{{type=\"{kind}\"}} {value}"));
-        let is_there = || http::request(port, "GET /metrics", "").is_ok_and(|page| page.contains(&line));
-        self.process().wait_until(&line, WAIT, |_| is_there())
+        let (url, line) = (self.client_url, format!("kelson_condition{{type=\"{kind}\"}} {value}"));
+        let is_there = || http::get(format!("{url}/metrics")).is_ok_and(|page| page.text().contains(&line));
+        self.process()?.wait_until(&line, WAIT, |_| is_there())
     }
 
     pub fn readyz(&self) -> Outcome<String> {
-        http::request(self.port, "GET /readyz?verbose", "")
+        self.page("/readyz?verbose")
     }
 
     /// Saves the end of `lines`, and returns the help of the last line there that contains all `parts`.

@@ -6,9 +6,9 @@ use support::failure::{Outcome, fail};
 
 use crate::beside_etcd::{Service, compare};
 use crate::evidence::{Condition, expect_parts, help_of};
-use crate::member::{Member, WAIT, cluster, initial_cluster, plan};
+use crate::member::{Member, WAIT, cluster, endpoints_flag, initial_cluster, plan};
 use crate::peers::UNREACHABLE;
-use crate::{Scenario, Site, http, remedy};
+use crate::{Scenario, Site, gateway, remedy};
 
 pub const SCENARIOS: &[Scenario] = &[
     ("first-member-lost", |site| compare(site, Service::Refused, first_member_lost)),
@@ -27,7 +27,7 @@ const VALUE: &str = "written-before";
 
 /// Builds a cluster as kubeadm does: the flags of the first member list only itself. The second member leads.
 fn grown_cluster<const N: usize>(site: &Site) -> Outcome<[Member; N]> {
-    let mut members = plan::<N>(site, "http")?;
+    let mut members = plan::<N>(site)?;
     for n in 0..N {
         let cluster = initial_cluster(&members[..=n]);
         let (earlier, [member, ..]) = members.split_at_mut(n) else { break };
@@ -37,32 +37,28 @@ fn grown_cluster<const N: usize>(site: &Site) -> Outcome<[Member; N]> {
                 "etcdctl member add {} --learner --peer-urls={}",
                 member.name, member.peer_url
             ))?;
-            member.flag("--initial-cluster-state=existing");
-            // The new member may ask a follower that has not applied the addition yet.
-            let mut start =
-                || member.start().and_then(|()| member.wait_for_lines(1, &["published local member"]));
-            start().or_else(|_| start())?;
+            member.join()?;
             first.run(&format!("etcdctl member promote {}", first.id_of(member)?))?;
         } else {
             member.serve()?;
         }
     }
-    let all = members.iter().map(Member::client_url).collect::<Vec<_>>().join(",");
-    members[0].run(&format!("etcdctl --endpoints={all} move-leader {}", members[0].id_of(&members[1])?))?;
+    let all = endpoints_flag(&members);
+    members[0].run(&format!("etcdctl {all} move-leader {}", members[0].id_of(&members[1])?))?;
     members[0].run(&format!("etcdctl put key {VALUE}"))?;
     Ok(members)
 }
 
 /// Waits until the member has exited, or has accepted a write and `is_settled` holds. Returns whether it runs.
-fn keeps_running(member: &mut Member, mut is_settled: impl FnMut(&mut Member) -> bool) -> Outcome<bool> {
-    WAIT.until("an exit or a write", || match member.process().exit_status()? {
+fn keeps_running(member: &mut Member, is_settled: impl Fn(&Member) -> bool) -> Outcome<bool> {
+    WAIT.until("an exit or a write", || match member.process()?.exit_status()? {
         Some(_) => Outcome::Ok(Some(false)),
-        None => Ok((is_settled(member) && http::can_write(member.port)).then_some(true)),
+        None => Ok((is_settled(member) && gateway::can_write(member.client_url)).then_some(true)),
     })
 }
 
 /// Returns whether the member has rejected calls of an unknown peer.
-fn was_called(member: &mut Member) -> bool {
+fn was_called(member: &Member) -> bool {
     member.log().contains("failed to find remote peer in cluster")
 }
 
@@ -76,9 +72,8 @@ fn first_member_lost(site: &Site) -> Outcome<Service> {
     }
     a.start()?;
     a.exits(LOST)?;
-    let files = |a: &Member| {
-        ["snap/db", "lost-data"].map(|name| fs::read(a.data_dir().join("member").join(name)).ok())
-    };
+    let files =
+        |a: &Member| ["snap/db", "lost-data"].map(|name| fs::read(a.data_dir.join("member").join(name)).ok());
     let before = files(&a);
     let mut help = String::new();
     for _ in 0..3 {
@@ -88,7 +83,7 @@ fn first_member_lost(site: &Site) -> Outcome<Service> {
     if before.contains(&None) || files(&a) != before {
         return fail("a refused start changed the member's files");
     }
-    b.shows(UNREACHABLE, &[&a.peer_url])?;
+    b.shows(UNREACHABLE, &[&a.peer_url.to_string()])?;
     remedy::replace(&help, &mut a, &b)?;
     expect_parts(&a.run("etcdctl get key")?.stdout, &[VALUE])?;
     Ok(Service::Refused)
@@ -116,7 +111,7 @@ fn first_member_lost_without_majority(site: &Site) -> Outcome {
     a.exits(LOST)?;
     a.flag("--force-new-cluster").serve()?;
     a.flag("--force-new-cluster=false").serve()?;
-    a.shows(EARLIER_PEERS, &[&b.peer_url])
+    a.shows(EARLIER_PEERS, &[&b.peer_url.to_string()])
 }
 
 /// Restores the first member alone with etcd's `etcdutl`, which gives it its old ids.
@@ -125,14 +120,14 @@ fn restore_first(a: &mut Member) -> Outcome {
     // These writes put the old cluster's log beyond the restored one.
     (0..20).try_for_each(|_| a.wait_for_write())?;
     a.wipe()?;
-    let programs = a.site.programs.clone();
-    a.site.programs = a.site.etcd_programs.clone();
+    let programs = a.programs.clone();
+    a.programs = a.site.etcd_programs.clone();
     let restored = a.run(&format!(
         "etcdutl snapshot restore backup.db --data-dir=data --name=a --initial-advertise-peer-urls={} {}",
         a.peer_url,
         initial_cluster([&*a])
     ));
-    a.site.programs = programs;
+    a.programs = programs;
     restored.map(drop)
 }
 
@@ -146,7 +141,7 @@ fn restored_beside_old_peer(site: &Site) -> Outcome<Service> {
         return Ok(Service::Refused);
     }
     if site.is_kelson() {
-        a.shows(EARLIER_PEERS, &[&b.peer_url])?;
+        a.shows(EARLIER_PEERS, &[&b.peer_url.to_string()])?;
         b.wait_for_lines(1, &[r#""msg":"no leader""#, r#""caused-by":["peer does not know this member"]"#])?;
     }
     Ok(if a.run("etcdctl get key")?.stdout.contains(VALUE) { Service::Right } else { Service::Wrong })
@@ -159,10 +154,10 @@ fn restored_beside_old_leader(site: &Site) -> Outcome {
     b.run("etcdctl put key written-after")?;
     a.serve()?;
     a.shows(EARLIER_PEERS, &[])?;
-    b.shows(DISOWNED, &[&a.peer_url])?;
+    b.shows(DISOWNED, &[&a.peer_url.to_string()])?;
     expect_parts(&a.run("etcdctl get key")?.stdout, &[VALUE])?;
     // This operator prefers the old cluster, and follows its advice.
-    let lines = b.wait_for_lines(1, &[DISOWNED.1, DISOWNED.0, &a.peer_url])?;
+    let lines = b.wait_for_lines(1, &[DISOWNED.1, DISOWNED.0, &a.peer_url.to_string()])?;
     let help = help_of(b.log().lines().nth(lines[0]).unwrap_or_default())?;
     remedy::replace(&help, &mut a, &b)?;
     b.recovers(DISOWNED)?;
@@ -171,11 +166,10 @@ fn restored_beside_old_leader(site: &Site) -> Outcome {
 
 /// A lone member is set up anew on purpose. Later a learner of its earlier cluster starts.
 fn forgotten_learner(site: &Site) -> Outcome<Service> {
-    let [mut a, mut b] = plan(site, "http")?;
+    let [mut a, mut b] = plan(site)?;
     a.flag(initial_cluster([&a])).serve()?;
     a.run(&format!("etcdctl member add b --learner --peer-urls={}", b.peer_url))?;
-    b.flag("--initial-cluster-state=existing").start()?;
-    b.wait_for_lines(1, &["published local member"])?;
+    b.join()?;
     b.kill();
     a.wipe()?;
     a.serve()?;
@@ -185,7 +179,7 @@ fn forgotten_learner(site: &Site) -> Outcome<Service> {
         return Ok(Service::Refused);
     }
     if site.is_kelson() {
-        a.shows(EARLIER_PEERS, &[&b.peer_url])?;
+        a.shows(EARLIER_PEERS, &[&b.peer_url.to_string()])?;
     }
     Ok(if a.run("etcdctl get key")?.stdout.contains(VALUE) { Service::Right } else { Service::Wrong })
 }
@@ -208,15 +202,15 @@ fn rebuilt_one_by_one(site: &Site) -> Outcome<Service> {
 }
 
 fn removed_directory(site: &Site) -> Outcome<Service> {
-    let [mut a] = plan(site, "http")?;
+    let [mut a] = plan(site)?;
     a.serve()?;
-    fs::rename(a.data_dir(), a.dir.join("away"))?;
-    if a.process().wait_for_exit(WAIT).is_err() {
+    fs::rename(&a.data_dir, a.dir.join("away"))?;
+    if a.wait_for_exit().is_err() {
         return Ok(Service::Wrong);
     }
     if site.is_kelson() {
         a.exits(&["the data directory is gone", "put it back"])?;
-        fs::rename(a.dir.join("away"), a.data_dir())?;
+        fs::rename(a.dir.join("away"), &a.data_dir)?;
         a.serve()?;
     }
     Ok(Service::Refused)

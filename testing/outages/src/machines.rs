@@ -5,12 +5,12 @@ use std::fs;
 use std::process::Command;
 
 use support::failure::{During, Outcome, fail};
-use support::process::Signal;
+use support::process;
 
 use crate::beside_etcd::{Service, compare};
 use crate::evidence::expect_parts;
 use crate::member::{Member, WAIT, cluster, plan, start_all};
-use crate::{Scenario, Site, http};
+use crate::{Scenario, Site, gateway};
 
 pub const SCENARIOS: &[Scenario] = &[
     ("strict-filter", |site| compare(site, Service::Right, strict_filter)),
@@ -29,7 +29,7 @@ fn strict_filter(site: &Site) -> Outcome<Service> {
     for group in ["@resources", "@privileged"] {
         allowed = &allowed - &calls_in(group)?;
     }
-    let mut members = plan::<2>(site, "http")?;
+    let mut members = plan::<2>(site)?;
     confine(&mut members[0], &allowed, &[], &[AS_SERVICE])?;
     confine(&mut members[1], &allowed, &[], &[])?;
     let service = serve_and_maintain(&mut members);
@@ -52,15 +52,15 @@ fn strict_filter(site: &Site) -> Outcome<Service> {
 /// cannot fork.
 fn lenient_filter(site: &Site) -> Outcome<Service> {
     let allowed = calls_in("@system-service")?;
-    let mut members = plan::<3>(site, "http")?;
+    let mut members = plan::<3>(site)?;
     confine(&mut members[0], &allowed, &[], &[])?;
     confine(&mut members[1], &allowed, &[], &[AS_SERVICE, "KELSON_LOW_PRIORITY=try"])?;
     confine(&mut members[2], &allowed, &["-DNO_FORK"], &[])?;
     let service = serve_and_maintain(&mut members);
     if site.is_kelson() && service == Service::Right {
         for member in &mut members[..2] {
-            let id = member.process().id();
-            member.process().wait_until("a low-priority thread", WAIT, |_| has_two_priorities(id))?;
+            let id = member.process()?.id();
+            member.process()?.wait_until("a low-priority thread", WAIT, |_| has_two_priorities(id))?;
         }
         expect_parts(&members[2].log(), &[NORMAL_PRIORITY])?;
     }
@@ -69,8 +69,7 @@ fn lenient_filter(site: &Site) -> Outcome<Service> {
 
 /// Returns the system calls in one of systemd's groups.
 fn calls_in(group: &str) -> Outcome<BTreeSet<String>> {
-    let output = Command::new("systemd-analyze").args(["syscall-filter", group]).output();
-    let text = String::from_utf8(output.during("run systemd-analyze")?.stdout)?;
+    let text = process::output(Command::new("systemd-analyze").args(["syscall-filter", group]))?;
     let mut calls = BTreeSet::new();
     for name in text.lines().skip(1).map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
     {
@@ -86,9 +85,7 @@ fn confine(member: &mut Member, allowed: &BTreeSet<String>, options: &[&str], va
     fs::write(member.dir.join("confine.c"), include_str!("confine.c"))?;
     let mut compile = Command::new("cc");
     compile.args(options).args(["-o", "confine", "confine.c"]).current_dir(&member.dir);
-    if !compile.status().during("run cc")?.success() {
-        return fail("cannot compile confine.c");
-    }
+    process::output(&mut compile).during("compile confine.c")?;
     member.launcher = [&["env"], variables, &["./confine"]].concat().into_iter().map(str::to_owned).collect();
     Ok(())
 }
@@ -99,7 +96,7 @@ fn serve_and_maintain(members: &mut [Member]) -> Service {
         start_all(members)?;
         // Fill enough pages for the read-ahead of long walks.
         let put = format!(r#"{{"key":"aw==","value":"{}"}}"#, "dnZ2".repeat(1000));
-        (0..24).try_for_each(|_| http::request(members[0].port, "POST /v3/kv/put", &put).map(drop))?;
+        (0..24).try_for_each(|_| gateway::post(members[0].client_url, "put", &put).map(drop))?;
         members[0].run("etcdctl compaction --physical 2")?;
         for member in &*members {
             let add_user = format!("user add {}:password", member.name);
@@ -130,16 +127,15 @@ fn unreadable_page(site: &Site) -> Outcome<Service> {
     let value = "v".repeat(100_000);
     a.run(&format!("etcdctl put large {value}"))?;
     // A write after the cut would extend the file again, so the member must have nothing left to write.
-    let port = a.port;
-    let has_version =
-        || http::request(port, "GET /version", "").is_ok_and(|it| it.contains(r#""storage":"3."#));
-    a.process().wait_until("a storage version", WAIT, |_| has_version())?;
-    a.process().stop(Signal::TERM)?;
+    a.wait_until("a storage version", |a| {
+        a.http("GET", "/version", "").is_ok_and(|it| it.text().contains(r#""storage":"3."#))
+    })?;
+    a.terminate()?;
     a.serve()?;
     a.run("etcdctl defrag")?;
-    let db = a.data_dir().join("member/snap/db");
+    let db = a.data_dir.join("member/snap/db");
     fs::File::options().write(true).open(&db)?.set_len(0)?;
-    let service = match http::request(port, "POST /v3/kv/range", r#"{"key":"bGFyZ2U="}"#) {
+    let service = match gateway::post(a.client_url, "range", r#"{"key":"bGFyZ2U="}"#) {
         Ok(response) if response.contains(&"dnZ2".repeat(value.len() / 3)) => Service::Right,
         Ok(response) if response.contains(r#""header""#) => Service::Wrong,
         _ => Service::Refused,

@@ -11,7 +11,7 @@ mod damage;
 mod defrag;
 mod disks;
 mod evidence;
-mod http;
+mod gateway;
 mod lost_data;
 mod machines;
 mod member;
@@ -28,6 +28,8 @@ use std::time::Instant;
 use std::{fs, thread};
 
 use support::failure::{During, Outcome, fail};
+use support::member::Programs;
+use support::process;
 
 type Scenario = (&'static str, fn(&Site) -> Outcome);
 
@@ -51,8 +53,8 @@ const SCENARIOS: &[&[Scenario]] = &[
 #[derive(Clone)]
 pub struct Site {
     name: &'static str,
-    programs: PathBuf,
-    etcd_programs: PathBuf,
+    programs: Programs,
+    etcd_programs: Programs,
     fault_library: PathBuf,
     dir: PathBuf,
     out: Option<PathBuf>,
@@ -65,8 +67,8 @@ fn main() -> Outcome {
     while let Some(argument) = arguments.next() {
         let mut dir = || std::path::absolute(arguments.next().unwrap_or_default()).during(&argument);
         match (argument.as_str(), all.iter().find(|(name, _)| *name == argument)) {
-            ("--ours", _) => programs = Some(dir()?),
-            ("--etcd", _) => etcd_programs = Some(dir()?),
+            ("--ours", _) => programs = Some(Programs::in_folder(dir()?)),
+            ("--etcd", _) => etcd_programs = Some(Programs::in_folder(dir()?)),
             ("--out", _) => out = Some(dir()?),
             (_, Some(scenario)) => chosen.push(*scenario),
             (_, None) => {
@@ -119,6 +121,7 @@ fn passes(scenario: fn(&Site) -> Outcome, site: &Site) -> bool {
 fn build_fault_library(dir: &Path) -> Outcome<PathBuf> {
     let (source, library) = (dir.join("faults.c"), dir.join("faults.so"));
     fs::write(&source, include_str!("faults.c"))?;
-    let status = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status();
-    if status.during("run cc")?.success() { Ok(library) } else { fail("cannot compile faults.c") }
+    process::output(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]))
+        .during("compile faults.c")?;
+    Ok(library)
 }

@@ -4,8 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use support::failure::{During, Outcome};
-use support::ports;
-use support::process::Signal;
+use support::member::Url;
 
 use crate::evidence::{Condition, expect_parts};
 use crate::member::{Member, WAIT, cluster, initial_cluster, plan, start_all};
@@ -27,12 +26,12 @@ pub const UNREACHABLE: Condition = Condition("PeerUnreachable", "peer does not a
 
 /// Waits for a silence that is longer than any repetition. An overloaded machine may cause an election first.
 fn quiet(site: &Site) -> Outcome {
-    let mut members = cluster::<3>(site, &[])?;
+    let members = cluster::<3>(site, &[])?;
     let silence = WAIT.until("35 s without a log line or a condition", || {
-        let before = members.each_mut().map(Member::log);
+        let before = members.each_ref().map(|member| member.log());
         for _ in 0..35 {
             thread::sleep(Duration::from_secs(1));
-            if members.each_mut().map(Member::log) != before {
+            if members.each_ref().map(|member| member.log()) != before {
                 return Outcome::Ok(None);
             }
         }
@@ -59,8 +58,8 @@ fn two_killed(site: &Site) -> Outcome {
 
 fn two_frozen(site: &Site) -> Outcome {
     let [mut a, mut b, mut c] = cluster(site, &[])?;
-    b.process().signal(Signal::STOP)?;
-    c.process().signal(Signal::STOP)?;
+    b.freeze()?;
+    c.freeze()?;
     a.suffers(NO_LEADER, &["1 of 3 voters", "start b or c"])?;
     c.start()?;
     a.recovers(NO_LEADER)
@@ -68,7 +67,7 @@ fn two_frozen(site: &Site) -> Outcome {
 
 fn wrong_url(site: &Site) -> Outcome {
     let [mut a] = cluster(site, &[])?;
-    let url = format!("http://127.0.0.1:{}", ports::free(1)?[0]);
+    let url = Url::free()?.to_string();
     a.run(&format!("etcdctl member add b --peer-urls={url}"))?;
     let help = a.suffers(NO_LEADER, &["1 of 2 voters", "has never started", &url])?;
     a.flag(remedy::command(&help, "--force-new-cluster")?).serve()?;
@@ -78,7 +77,7 @@ fn wrong_url(site: &Site) -> Outcome {
 fn peer_down(site: &Site) -> Outcome {
     let [mut a, _b, mut c] = cluster(site, &[])?;
     c.kill();
-    let help = a.suffers(UNREACHABLE, &["start c", &c.peer_url])?;
+    let help = a.suffers(UNREACHABLE, &["start c", &c.peer_url.to_string()])?;
     a.run(remedy::command(&help, "etcdctl member remove")?)?;
     a.recovers(UNREACHABLE)
 }
@@ -123,17 +122,18 @@ fn restore_all(members: &mut [Member], flags: impl Fn(&Member) -> String) -> Out
 
 fn foreign_peer(site: &Site) -> Outcome {
     let foreign = Condition("ForeignPeers", "foreign peers");
-    let mut members = plan::<3>(site, "http")?;
+    let mut members = plan::<3>(site)?;
     start_all(&mut members[..2])?;
     let [a, _, c] = &mut members;
     c.flag("--initial-cluster-token=other").start()?;
-    let help = a.suffers(foreign, &["--initial-cluster-token", "etcdctl member remove", &c.peer_url])?;
+    let help =
+        a.suffers(foreign, &["--initial-cluster-token", "etcdctl member remove", &c.peer_url.to_string()])?;
     c.wait_for_lines(
         1,
         &[r#""msg":"no leader""#, r#""caused-by":["foreign peers"]"#, "--initial-cluster-token"],
     )?;
     if c.log().contains("--force-new-cluster") {
-        return Err(c.process().failure("a member without data was advised to force a new cluster"));
+        return Err(c.failure("a member without data was advised to force a new cluster"));
     }
     remedy::replace(&help, c, a)?;
     a.recovers(foreign)

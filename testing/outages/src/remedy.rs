@@ -5,7 +5,7 @@ use std::fs;
 use support::failure::{Outcome, fail};
 
 use crate::evidence::expect_parts;
-use crate::http;
+use crate::gateway;
 use crate::member::{Member, WAIT};
 
 /// Returns the command in `help` that begins with `start`, up to the end of its clause.
@@ -48,10 +48,10 @@ fn move_data_away(help: &str, member: &mut Member) -> Outcome {
     member.kill();
     let files = command(from(help, "point etcdctl")?, " move ")?;
     let dir = match files.trim_start_matches(" move ").trim_end_matches(" away") {
-        "its data directory and any --wal-dir" => member.data_dir(),
+        "its data directory and any --wal-dir" => member.data_dir.clone(),
         path => member.dir.join(path),
     };
-    if !dir.starts_with(member.data_dir()) {
+    if !dir.starts_with(&member.data_dir) {
         return fail(format!("{} is not in the data directory: {help}", dir.display()));
     }
     Ok(fs::rename(dir, tempfile::tempdir_in(&member.dir)?.keep())?)
@@ -65,13 +65,8 @@ fn add(help: &str, member: &mut Member, healthy: &Member) -> Outcome {
         .replace("=URL", &format!("={}", member.peer_url));
     let cluster = initial_cluster_after(&add, member, healthy)?;
     // The cluster must keep its quorum while the new member is down, even if `healthy` is its only voter.
-    WAIT.until("a write before the new member starts", || {
-        Outcome::Ok(http::can_write(healthy.port).then_some(()))
-    })?;
-    member.flag(format!("--initial-cluster={cluster}")).flag("--initial-cluster-state=existing");
-    // The new member may ask a follower that has not applied the addition yet.
-    let mut start = || member.start().and_then(|()| member.wait_for_lines(1, &["published local member"]));
-    start().or_else(|_| start())?;
+    WAIT.until_true("a write before the new member starts", || Ok(gateway::can_write(healthy.client_url)))?;
+    member.flag(format!("--initial-cluster={cluster}")).join()?;
     healthy.run(&command(help, "etcdctl member promote")?.replace("ID", &healthy.id_of(member)?))?;
     member.wait_for_write()
 }
@@ -83,8 +78,9 @@ fn initial_cluster_after(add: &str, member: &Member, healthy: &Member) -> Outcom
         // The member was added, but the response was lost in an election.
         let list = healthy.run("etcdctl member list")?.stdout;
         let rows = list.lines().map(|line| line.split(", ").collect::<Vec<_>>());
-        let entries =
-            rows.map(|row| format!("{}={}", if row[2].is_empty() { member.name } else { row[2] }, row[3]));
+        let entries = rows.map(|row| {
+            format!("{}={}", if row[2].is_empty() { member.name.as_str() } else { row[2] }, row[3])
+        });
         return Ok(entries.collect::<Vec<_>>().join(","));
     }
     match printed.lines().find_map(|line| line.strip_prefix("ETCD_INITIAL_CLUSTER=")) {

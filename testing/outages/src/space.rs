@@ -8,9 +8,9 @@ use support::failure::{Outcome, fail};
 
 use crate::beside_etcd::{Service, compare};
 use crate::evidence::{Condition, READ_ONLY, expect_parts};
-use crate::member::{Member, WAIT, cluster, plan, start_all};
+use crate::member::{Member, WAIT, cluster, endpoints_flag, plan, start_all};
 use crate::volume::Volume;
-use crate::{Scenario, Site, http, remedy};
+use crate::{Scenario, Site, gateway, remedy};
 
 pub const SCENARIOS: &[Scenario] = &[
     ("reserve", reserve),
@@ -81,14 +81,14 @@ fn delete_the_flood(site: &Site) -> Outcome<Service> {
     let [a] = cluster(site, &["--quota-backend-bytes=1000000"])?;
     for first in (0..100_000).step_by(50) {
         let keys = (first..first + 50).map(|n| format!("{EVENTS}{n:0200}"));
-        if !http::put_all(a.port, keys, 1)? {
+        if !gateway::put_all(a.client_url, keys, 1)? {
             break;
         }
     }
     a.run(&format!("etcdctl del --prefix {EVENTS}"))?;
     // A snapshot waits until the tombstones are in the database file.
     a.run("etcdctl snapshot save saved.db")?;
-    Ok(Service::right_if((0..3).all(|_| http::can_write(a.port))))
+    Ok(Service::right_if((0..3).all(|_| gateway::can_write(a.client_url))))
 }
 
 /// History fills a store that kube-apiserver has compacted, and the operator has asked for a day of it.
@@ -100,7 +100,7 @@ fn retention(site: &Site) -> Outcome<Service> {
     a.kill();
     // Kelson learns from this file that all revisions are an hour old.
     let hour_ago = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() - 3600;
-    fs::write(a.data_dir().join("member/revision-times"), format!("{hour_ago} {revision}\n"))?;
+    fs::write(a.data_dir.join("member/revision-times"), format!("{hour_ago} {revision}\n"))?;
     a.start()?;
     if site.is_kelson() {
         let help = a.suffers(READ_ONLY, &["NOSPACE"])?;
@@ -115,12 +115,12 @@ fn on_volumes(site: &Site, situation: fn(&Site) -> Outcome<Service>) -> Outcome 
 
 /// The leader's disk is low, and later the majority depends on that member.
 fn low_disk(site: &Site) -> Outcome<Service> {
-    let mut members = plan(site, "http")?;
-    let volume = Volume::in_memory(&members[0].data_dir(), 256 * MIB)?;
+    let mut members = plan(site)?;
+    let volume = Volume::in_memory(&members[0].data_dir, 256 * MIB)?;
     start_all(&mut members)?;
     let [mut a, b, mut c] = members;
-    let (id, endpoints) = (a.id_of(&a)?, [&a, &b, &c].map(Member::client_url).join(","));
-    a.run(&format!("etcdctl move-leader {id} --endpoints={endpoints}"))?;
+    let (id, endpoints) = (a.id_of(&a)?, endpoints_flag([&a, &b, &c]));
+    a.run(&format!("etcdctl move-leader {id} {endpoints}"))?;
     let own_id = status(&a)?["header"]["member_id"].take();
 
     volume.leave_free(4 * MIB)?;
@@ -146,8 +146,8 @@ fn low_disk(site: &Site) -> Outcome<Service> {
 
 /// `df` shows no free space, but root can write a fifth of the disk.
 fn root_reserve(site: &Site) -> Outcome<Service> {
-    let [mut a] = plan(site, "http")?;
-    let volume = Volume::ext4(&a.data_dir(), 300 * MIB, 20)?;
+    let [mut a] = plan(site)?;
+    let volume = Volume::ext4(&a.data_dir, 300 * MIB, 20)?;
     a.serve()?;
     volume.leave_free(0)?;
     // Each snapshot makes the member commit its file, and so measure the disk.
@@ -158,17 +158,17 @@ fn root_reserve(site: &Site) -> Outcome<Service> {
 
 /// History fills a small volume. After a restart, a compaction must get through and make room.
 fn full_volume(site: &Site) -> Outcome<Service> {
-    let [mut a] = plan(site, "http")?;
-    let _volume = Volume::in_memory(&a.data_dir(), 160 * MIB)?;
+    let [mut a] = plan(site)?;
+    let _volume = Volume::in_memory(&a.data_dir, 160 * MIB)?;
     a.serve()?;
-    let update = |port| http::put_all(port, ["k".to_owned()], 1_000_000).unwrap_or(false);
-    while update(a.port) {}
+    let update = |url| gateway::put_all(url, ["k".to_owned()], 1_000_000).unwrap_or(false);
+    while update(a.client_url) {}
     a.start()?;
-    let port = a.port;
-    let is_up = a.process().wait_until("a read", WAIT, |_| http::can_read(port)).is_ok();
+    let url = a.client_url;
+    let is_up = a.process()?.wait_until("a read", WAIT, |_| gateway::can_read(url)).is_ok();
     // A command would wait a minute for a member that has stopped.
-    let compacts = is_up && http::compact_all(port).unwrap_or(false);
-    Ok(Service::right_if(compacts && a.process().ensure_running().is_ok() && http::can_read(port)))
+    let compacts = is_up && gateway::compact_all(url).unwrap_or(false);
+    Ok(Service::right_if(compacts && a.process()?.ensure_running().is_ok() && gateway::can_read(url)))
 }
 
 fn large_put(key: &str) -> String {
@@ -210,7 +210,7 @@ fn expect_no_alarm(member: &Member) -> Outcome {
     if !alarms.is_empty() {
         return fail(format!("unexpected alarms: {alarms}"));
     }
-    expect_parts(&http::request(member.port, "GET /health?serializable=true", "")?, &[r#""health":"true""#])
+    expect_parts(&member.page("/health?serializable=true")?, &[r#""health":"true""#])
 }
 
 pub fn status(member: &Member) -> Outcome<Value> {

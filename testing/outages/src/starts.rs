@@ -1,10 +1,10 @@
 //! Starts that fail: wrong flags, steps in the wrong order, and data that is lost or no longer valid.
 
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::TcpListener;
 
 use support::failure::Outcome;
 
-use crate::http::Clients;
+use crate::gateway::Clients;
 use crate::member::{cluster, initial_cluster, plan};
 use crate::{Scenario, Site, remedy};
 
@@ -22,7 +22,7 @@ pub const SCENARIOS: &[Scenario] = &[
 
 fn removed_member(site: &Site) -> Outcome {
     let [a, _b, mut c] = cluster(site, &[])?;
-    let _clients = Clients::start(c.port);
+    let _clients = Clients::start(c.client_url);
     a.run(&format!("etcdctl member remove {}", a.id_of(&c)?))?;
     c.exits(&["was removed from its cluster"])?;
     c.start()?;
@@ -42,7 +42,7 @@ fn lone_survivor(site: &Site) -> Outcome {
 /// the member catches up instead, so the disk is then lost again.
 fn lost_disk(site: &Site, state: &str, cause: &str) -> Outcome {
     let [mut a, mut b, mut c] = cluster(site, &[])?;
-    let _clients = Clients::start(a.port);
+    let _clients = Clients::start(a.client_url);
     c.flag(format!("--initial-cluster-state={state}"));
     for _ in 0..10 {
         c.wipe()?;
@@ -63,7 +63,7 @@ fn lost_disk(site: &Site, state: &str, cause: &str) -> Outcome {
 }
 
 fn join_without_add(site: &Site) -> Outcome {
-    let [mut a, mut b] = plan(site, "http")?;
+    let [mut a, mut b] = plan(site)?;
     a.flag(initial_cluster([&a])).serve()?;
     b.flag("--initial-cluster-state=existing").start()?;
     let help = b.exits(&["discovery failed", "member count is unequal"])?;
@@ -71,7 +71,7 @@ fn join_without_add(site: &Site) -> Outcome {
 }
 
 fn join_nothing(site: &Site) -> Outcome {
-    let [mut a, mut b] = plan(site, "http")?;
+    let [mut a, mut b] = plan(site)?;
     a.flag("--initial-cluster-state=existing").start()?;
     a.exits(&["cannot fetch cluster info", "use --initial-cluster-state new"])?;
     a.flag("--initial-cluster-state=new").start()?;
@@ -79,25 +79,25 @@ fn join_nothing(site: &Site) -> Outcome {
 }
 
 fn port_in_use(site: &Site) -> Outcome {
-    let [mut a] = plan(site, "http")?;
-    let other = TcpListener::bind((Ipv4Addr::LOCALHOST, a.port))?;
+    let [mut a] = plan(site)?;
+    let other = TcpListener::bind(a.client_url.address)?;
     a.start()?;
-    a.exits(&["address already in use", &a.port.to_string(), "ss -ltnp"])?;
+    a.exits(&["address already in use", &a.client_url.address.port().to_string(), "ss -ltnp"])?;
     drop(other);
     a.serve()
 }
 
 fn directory_in_use(site: &Site) -> Outcome {
-    let [mut a, mut b] = plan(site, "http")?;
+    let [mut a, mut b] = plan(site)?;
     a.flag(initial_cluster([&a])).serve()?;
-    b.flag(format!("--data-dir={}", a.data_dir().display())).start()?;
+    b.flag(format!("--data-dir={}", a.data_dir.display())).start()?;
     b.exits(&["by another process", "fuser -v"])?;
     a.kill();
     b.serve()
 }
 
 fn wrong_name(site: &Site) -> Outcome {
-    let [mut a] = plan(site, "http")?;
+    let [mut a] = plan(site)?;
     a.flag("--name=other").start()?;
     a.exits(&["couldn't find local name", "needs an entry NAME=URL"])?;
     a.flag(format!("--initial-cluster=other={}", a.peer_url)).serve()

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
-use support::failure::{During, Outcome, fail};
+use support::failure::Outcome;
 use support::needs;
+use support::process::output;
 
 /// Dropping it unmounts the file system.
 pub struct Volume {
@@ -35,13 +36,13 @@ impl Volume {
         let image = dir.with_extension("image");
         File::create(&image)?.set_len(bytes)?;
         let options = ["-q", "-b", "4096", "-O", "^has_journal", "-m", &reserved_percent.to_string()];
-        run(Command::new("mkfs.ext4").args(options).arg(&image))?;
+        output(Command::new("mkfs.ext4").args(options).arg(&image))?;
         Volume::mount(dir, Command::new("mount").args(["-o", "loop"]).arg(image))
     }
 
     fn mount(dir: &Path, mount: &mut Command) -> Outcome<Volume> {
         fs::create_dir_all(dir)?;
-        run(mount.arg(dir))?;
+        output(mount.arg(dir))?;
         Ok(Volume { dir: dir.to_owned() })
     }
 
@@ -60,11 +61,6 @@ impl Volume {
 impl Drop for Volume {
     fn drop(&mut self) {
         // Lazily, because the member may still run.
-        let _ = run(Command::new("umount").arg("--lazy").arg(&self.dir));
+        let _ = output(Command::new("umount").arg("--lazy").arg(&self.dir));
     }
-}
-
-fn run(command: &mut Command) -> Outcome {
-    let output = command.output().during(command.get_program().display())?;
-    if output.status.success() { Ok(()) } else { fail(String::from_utf8(output.stderr)?) }
 }
