@@ -10,7 +10,7 @@ use support::member::sum_of_metric;
 
 use crate::beside_etcd::{Service, compare};
 use crate::evidence::{Condition, expect_parts};
-use crate::member::{Member, WAIT, cluster, plan, start_all};
+use crate::member::{Member, WAIT, cluster, initial_cluster, plan, start_all};
 use crate::{Scenario, Site, gateway};
 
 pub const SCENARIOS: &[Scenario] = &[
@@ -117,24 +117,29 @@ fn stalled_snapshot(site: &Site) -> Outcome<Service> {
 
 /// A member of etcd receives a file that is mostly free pages, and larger than its quota. The remedy in
 /// docs/mixed-clusters.md ends its alarm.
+///
+/// The member joins with an empty log, because only that guarantees a snapshot: both programs drop the first entry at
+/// their first snapshot. A returning member may get entries instead. A leader keeps all new entries for 30 s after it
+/// has sent a snapshot, and any member that starts slowly receives one here.
 fn free_pages_to_etcd(site: &Site) -> Outcome<Service> {
     let mut members = plan(site)?;
-    for member in &mut members {
+    let founders = initial_cluster(&members[..2]);
+    for member in &mut members[..2] {
+        member.flag(&founders);
         member.flag("--snapshot-count=1").flag("--snapshot-catchup-entries=1");
         // The leader must keep its free pages.
-        if site.is_kelson() && member.name != "c" {
+        if site.is_kelson() {
             member.flag("--maintenance=etcd");
         }
     }
-    members[2].programs.clone_from(&site.etcd_programs);
-    members[2].flag(format!("--quota-backend-bytes={MIB}"));
-    start_all(&mut members)?;
+    start_all(&mut members[..2])?;
     let [a, _b, mut c] = members;
-    c.kill();
     fill(&a, 2, |_| "aw==".to_owned())?;
     let deleted: Value = serde_json::from_str(&a.run("etcdctl del k -w json")?.stdout)?;
     a.run(&format!("etcdctl compaction --physical {}", deleted["header"]["revision"]))?;
-    c.start()?;
+    a.run(&format!("etcdctl member add c --peer-urls={}", c.peer_url))?;
+    c.programs.clone_from(&site.etcd_programs);
+    c.flag(format!("--quota-backend-bytes={MIB}")).join()?;
     c.wait_for_lines(1, &["applied snapshot"])?;
     WAIT.until("the alarm", || {
         gateway::can_write(c.client_url);
