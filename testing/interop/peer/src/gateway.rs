@@ -1,36 +1,31 @@
-//! Sends requests through the JSON gateway, which is about a hundred times faster than starting etcdctl.
+//! Sends requests through the JSON gateway, with or without a token.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use support::failure::{During, OrFail, Outcome};
+use support::http::{Client, TIMEOUT};
+use support::member::Member;
 
-use crate::Programs;
-use crate::http;
-use crate::process::Place;
-
-/// Sends `count` puts in sequence, so that each gets its own log entry.
-pub fn put(programs: &Programs, place: &Place, count: usize) -> Result<(), String> {
-    let user = programs.user.as_ref().and_then(|user| user.split_once(':'));
-    let headers = user.map(|(name, password)| log_in(place, name, password)).transpose()?;
-    let headers = headers.as_slice();
+/// Sends `count` puts in sequence, so that each gets its own log entry. `user` is `name:password`.
+pub fn put(member: &Member, user: Option<&str>, count: usize) -> Outcome {
+    let token = user.map(|user| log_in(member, user)).transpose()?;
     for n in 0..count {
         let put = json!({"key": STANDARD.encode(format!("b{n}")), "value": STANDARD.encode(n.to_string())});
-        post(place, headers, "/v3/kv/put", &put)?;
+        post(member, token.as_deref(), "kv/put", &put)?;
     }
     Ok(())
 }
 
-/// Authenticates and returns the `Authorization` header.
-pub fn log_in(place: &Place, name: &str, password: &str) -> Result<(String, String), String> {
-    let response = post(place, &[], "/v3/auth/authenticate", &json!({"name": name, "password": password}))?;
-    let token = response["token"].as_str().ok_or("no token in the response")?;
-    Ok(("Authorization".to_owned(), token.to_owned()))
+/// Authenticates as `name:password`, and returns the token.
+pub fn log_in(member: &Member, user: &str) -> Outcome<String> {
+    let (name, password) = user.split_once(':').or_fail("no password")?;
+    let response = member.call("auth/authenticate", &json!({"name": name, "password": password}))?;
+    Ok(response["token"].as_str().or_fail("no token in the response")?.to_owned())
 }
 
-pub fn post(place: &Place, headers: &[(String, String)], path: &str, body: &Value) -> Result<Value, String> {
-    let answer = http::request(place.client_port, "POST", path, headers, body.to_string().as_bytes())?;
-    if answer.status != 200 {
-        return Err(format!("{path} at {}: {answer}", place.name));
-    }
-    serde_json::from_slice(&answer.body).map_err(|error| format!("{path} at {}: {error}", place.name))
+pub fn post(member: &Member, token: Option<&str>, method: &str, body: &Value) -> Outcome {
+    let (url, header) = (format!("{}/v3/{method}", member.client_url), token.map(|it| ("Authorization", it)));
+    let response = Client::new(TIMEOUT).send("POST", url, header.as_slice(), body.to_string().as_bytes())?;
+    response.success().map(drop).during(format!("{method} at {}", member.name))
 }

@@ -14,13 +14,10 @@
 //! | released-data | opens a data directory and a snapshot of Kelson 0.1.0 with ours and with etcd |
 //! | releases | takes a cluster of etcd 3.5 to ours, to etcd 3.7 and down to etcd 3.6, member by member |
 
-mod etcdctl;
 mod gateway;
-mod http;
 mod mixed;
 mod observed;
 mod old_txns;
-mod process;
 mod questions;
 mod released_data;
 mod releases;
@@ -31,19 +28,18 @@ mod users;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// The paths of the binaries.
-#[derive(Clone)]
-pub struct Programs {
-    pub etcd_3_7: PathBuf,
-    pub etcd_3_6: PathBuf,
-    pub etcd_3_5: PathBuf,
-    pub etcdctl: PathBuf,
-    pub ours: PathBuf,
-    /// The credentials for etcdctl: `name:password`.
-    pub user: Option<String>,
+use support::failure::{OrFail, Outcome, fail};
+use support::member::Programs;
+
+/// The programs under test. All come with the etcdctl of etcd 3.7.
+pub struct Builds {
+    pub etcd_3_7: Programs,
+    pub etcd_3_6: Programs,
+    pub etcd_3_5: Programs,
+    pub ours: Programs,
 }
 
-type Suite = (&'static str, fn(&Programs) -> Result<String, String>);
+type Suite = (&'static str, fn(&Builds) -> Outcome<String>);
 
 const SUITES: [Suite; 9] = [
     ("routes", routes::run),
@@ -58,7 +54,7 @@ const SUITES: [Suite; 9] = [
 ];
 
 fn main() -> ExitCode {
-    let (programs, chosen) = match options() {
+    let (builds, chosen) = match options() {
         Ok(options) => options,
         Err(error) => {
             eprintln!("{error}");
@@ -70,7 +66,7 @@ fn main() -> ExitCode {
         if !chosen.is_empty() && !chosen.iter().any(|it| it == name) {
             continue;
         }
-        match run(&programs) {
+        match run(&builds) {
             Ok(summary) => println!("{name}: {summary}"),
             Err(error) => {
                 failed = true;
@@ -81,26 +77,28 @@ fn main() -> ExitCode {
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-fn options() -> Result<(Programs, Vec<String>), String> {
+fn options() -> Outcome<(Builds, Vec<String>)> {
     let mut arguments = std::env::args().skip(1);
     let (mut peers, mut ours, mut chosen) = (None, None, Vec::new());
     while let Some(argument) = arguments.next() {
-        let mut value = || arguments.next().ok_or_else(|| format!("{argument} needs a value"));
+        let mut value = || arguments.next().or_fail(format!("{argument} needs a value"));
         match argument.as_str() {
             "--peers" => peers = Some(PathBuf::from(value()?)),
             "--ours" => ours = Some(PathBuf::from(value()?)),
             name if SUITES.iter().any(|(suite, _)| *suite == name) => chosen.push(argument),
-            unknown => return Err(format!("no suite {unknown:?}")),
+            unknown => return fail(format!("no suite {unknown:?}")),
         }
     }
-    let peers = peers.ok_or("--peers is needed")?;
-    let programs = Programs {
-        etcd_3_7: peers.join("etcd-3.7").join("etcd"),
-        etcd_3_6: peers.join("etcd-3.6").join("etcd"),
-        etcd_3_5: peers.join("etcd-3.5").join("etcd"),
-        etcdctl: peers.join("etcd-3.7").join("etcdctl"),
-        ours: ours.ok_or("--ours is needed")?,
-        user: None,
+    let peers = peers.or_fail("--peers is needed")?;
+    let ours = std::path::absolute(ours.or_fail("--ours is needed")?)?;
+    let etcd_3_7 = Programs::in_folder(peers.join("etcd-3.7"));
+    let build =
+        |folder: PathBuf| Programs { etcdctl: etcd_3_7.etcdctl.clone(), ..Programs::in_folder(folder) };
+    let builds = Builds {
+        etcd_3_6: build(peers.join("etcd-3.6")),
+        etcd_3_5: build(peers.join("etcd-3.5")),
+        ours: Programs { etcd: ours.clone(), ..build(ours.with_file_name("")) },
+        etcd_3_7,
     };
-    Ok((programs, chosen))
+    Ok((builds, chosen))
 }

@@ -4,18 +4,19 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use support::failure::{Outcome, fail};
+use support::member::Member;
 
 use crate::mixed::Cluster;
-use crate::process::Place;
-use crate::{Programs, etcdctl, gateway};
+use crate::{Builds, gateway};
 
-pub fn run(programs: &Programs) -> Result<String, String> {
-    let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
-    let mut cluster = Cluster::new(programs, folder.path())?;
+pub fn run(builds: &Builds) -> Outcome<String> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::new(builds, folder.path())?;
     cluster.start_all()?;
     cluster.write_everywhere()?;
-    let ours = cluster.members[2].place.clone();
-    let ctl = |line: &str| etcdctl::retry(programs, &ours, &line.split(' ').collect::<Vec<_>>());
+    let ours = &cluster.members[2];
+    let ctl = |line: &str| ours.etcdctl_until_ok(&line.split(' ').collect::<Vec<_>>());
     ctl("compaction 3")?;
 
     let put = json!({"request_put": {"key": STANDARD.encode("refused"), "value": ""}});
@@ -30,15 +31,10 @@ pub fn run(programs: &Programs) -> Result<String, String> {
         (json!({"success": [put, range(1000)]}), "is a future revision"),
         (json!({"compare": never, "failure": [put, range(2)]}), "has been compacted"),
     ] {
-        expect_refusal(&ours, &[], &txn, error)?;
+        expect_refusal(ours, None, &txn, error)?;
     }
     let harmless = json!({"request_put": {"key": STANDARD.encode("accepted"), "value": ""}});
-    gateway::post(
-        &ours,
-        &[],
-        "/v3/kv/txn",
-        &json!({"success": [harmless, range(3)], "failure": [range(2)]}),
-    )?;
+    gateway::post(ours, None, "kv/txn", &json!({"success": [harmless, range(3)], "failure": [range(2)]}))?;
 
     for line in [
         "user add root:secret",
@@ -50,28 +46,28 @@ pub fn run(programs: &Programs) -> Result<String, String> {
     ] {
         ctl(line)?;
     }
-    let writer = [gateway::log_in(&ours, "writer", "secret")?];
-    expect_refusal(&ours, &writer, &json!({"success": [put], "failure": [range(0)]}), "permission denied")?;
+    let writer = gateway::log_in(ours, "writer:secret")?;
+    expect_refusal(
+        ours,
+        Some(&writer),
+        &json!({"success": [put], "failure": [range(0)]}),
+        "permission denied",
+    )?;
     ctl("--user=root:secret auth disable")?;
 
-    for place in cluster.members.iter().map(|member| &member.place) {
-        if !etcdctl::retry(programs, place, &["get", "refused"])?.is_empty() {
-            return Err(format!("{} has applied a refused transaction", place.name));
+    for member in &cluster.members {
+        if !member.etcdctl_until_ok(&["get", "refused"])?.is_empty() {
+            return fail(format!("{} has applied a refused transaction", member.name));
         }
     }
-    expect_refusal(&ours, &[], &json!({"success": [from_key, put]}), "duplicate key")?;
+    expect_refusal(ours, None, &json!({"success": [from_key, put]}), "duplicate key")?;
     cluster.wait_for_equal_hashes()?;
     Ok("no member applied a transaction that ours refused".to_owned())
 }
 
-fn expect_refusal(
-    place: &Place,
-    headers: &[(String, String)],
-    txn: &Value,
-    error: &str,
-) -> Result<(), String> {
-    match gateway::post(place, headers, "/v3/kv/txn", txn) {
-        Err(refusal) if refusal.contains(error) => Ok(()),
-        other => Err(format!("{txn}: expected {error:?}, got {other:?}")),
+fn expect_refusal(member: &Member, token: Option<&str>, txn: &Value, error: &str) -> Outcome {
+    match gateway::post(member, token, "kv/txn", txn) {
+        Err(refusal) if refusal.0.contains(error) => Ok(()),
+        other => fail(format!("{txn}: expected {error:?}, got {other:?}")),
     }
 }

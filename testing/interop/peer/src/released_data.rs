@@ -5,8 +5,11 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::process::Place;
-use crate::{Programs, etcdctl};
+use support::failure::{Outcome, fail};
+use support::member::Member;
+use support::process::output;
+
+use crate::Builds;
 
 const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/kelson-0.1.0.tar.gz");
 
@@ -17,39 +20,36 @@ const QUESTIONS: [&[&str]; 4] = [
     &["user", "get", "reader", "--detail"],
 ];
 
-pub fn run(programs: &Programs) -> Result<String, String> {
-    for etcd in [&programs.ours, &programs.etcd_3_7] {
-        let root = tempfile::tempdir().map_err(|error| error.to_string())?;
+pub fn run(builds: &Builds) -> Outcome<String> {
+    for programs in [&builds.ours, &builds.etcd_3_7] {
+        let root = tempfile::tempdir()?;
         let root = root.path();
-        succeed(Command::new("tar").args(["-xzf", ARCHIVE, "-C"]).arg(root))?;
-        let unpacked = Place { folder: root.to_owned(), ..Place::new("unpacked", etcd, root)? };
-        check(programs, &unpacked, root)?;
+        output(Command::new("tar").args(["-xzf", ARCHIVE, "-C"]).arg(root))?;
+        let mut unpacked = Member::new("unpacked", programs, root)?;
+        unpacked.data_dir = root.join("data");
+        check(unpacked, root)?;
 
-        let restored = Place::new("restored", etcd, root)?;
-        let mut restore = Command::new(etcd.with_file_name("etcdutl"));
+        let restored = Member::new("restored", programs, root)?;
+        let mut restore = Command::new(&programs.etcdutl);
         restore.args(["snapshot", "restore"]).arg(root.join("snapshot.db"));
-        succeed(restore.arg("--data-dir").arg(restored.folder.join("data")))?;
-        check(programs, &restored, root)?;
+        output(restore.arg("--data-dir").arg(&restored.data_dir))?;
+        check(restored, root)?;
     }
     Ok("the directory and the snapshot of 0.1.0 open whole in ours and in etcd".to_owned())
 }
 
-fn check(programs: &Programs, place: &Place, root: &Path) -> Result<(), String> {
-    let mut process = place.start(&place.named_url(), "new")?;
-    process.ready()?;
+fn check(mut member: Member, root: &Path) -> Outcome {
+    member.start()?;
+    member.wait_until_ready()?;
     let found: String =
-        QUESTIONS.iter().map(|words| etcdctl::retry(programs, place, words)).collect::<Result<_, _>>()?;
-    let expected = std::fs::read_to_string(root.join("expected.txt")).map_err(|error| error.to_string())?;
+        QUESTIONS.iter().map(|words| member.etcdctl_until_ok(words)).collect::<Result<_, _>>()?;
+    let expected = std::fs::read_to_string(root.join("expected.txt"))?;
     if found != expected {
-        return Err(format!("{}, {}: expected\n{expected}found\n{found}", place.etcd.display(), place.name));
-    }
-    Ok(())
-}
-
-fn succeed(command: &mut Command) -> Result<(), String> {
-    let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;
-    if !output.status.success() {
-        return Err(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr)));
+        return fail(format!(
+            "{}, {}: expected\n{expected}found\n{found}",
+            member.programs.etcd.display(),
+            member.name
+        ));
     }
     Ok(())
 }

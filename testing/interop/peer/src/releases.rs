@@ -1,20 +1,20 @@
 //! Migrates a cluster from etcd 3.5 to ours, partly to etcd 3.7, and down to etcd 3.6. Each member in turn is
 //! stopped, mostly by SIGKILL, and restarted on its data with the next binary.
 
-use std::path::Path;
+use support::failure::{Outcome, fail};
+use support::member::{Member, Programs, WAIT};
 
+use crate::Builds;
 use crate::mixed::Cluster;
-use crate::process::wait;
-use crate::{Programs, etcdctl};
 
-pub fn run(programs: &Programs) -> Result<String, String> {
-    let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
-    let oldest = ["m0", "m1", "m2"].map(|name| (name, &*programs.etcd_3_5, ""));
-    let mut cluster = Cluster::of(programs, folder.path(), &oldest)?;
+pub fn run(builds: &Builds) -> Outcome<String> {
+    let folder = tempfile::tempdir()?;
+    let oldest = ["m0", "m1", "m2"].map(|name| (name, &builds.etcd_3_5, ""));
+    let mut cluster = Cluster::of(folder.path(), &oldest)?;
     cluster.start_all()?;
     cluster.write_everywhere()?;
     for n in 0..3 {
-        cluster.restart_with(n, &programs.ours)?;
+        cluster.restart_with(n, &builds.ours)?;
         // In the first two rounds, ours leads members that still run 3.5.
         cluster.move_leader(n)?;
         cluster.write_everywhere()?;
@@ -24,19 +24,18 @@ pub fn run(programs: &Programs) -> Result<String, String> {
     cluster.check_member_lists()?;
 
     // All logs hold requests of 3.5 that 3.7 cannot read.
-    cluster.join_and_leave(folder.path())?;
-    cluster.restart_with(0, &programs.etcd_3_7)?;
+    cluster.join_and_leave(builds, folder.path())?;
+    cluster.restart_with(0, &builds.etcd_3_7)?;
     cluster.write_everywhere()?;
 
-    let place = cluster.members[1].place.clone();
-    etcdctl::retry(programs, &place, &["downgrade", "enable", "3.6"])?;
+    cluster.members[1].etcdctl_until_ok(&["downgrade", "enable", "3.6"])?;
     cluster.wait_for_storage_version("3.6.0")?;
     // etcd reports the new version up to 100 ms before its file has it, so only our members may be killed here.
-    cluster.terminate(0)?;
-    cluster.start_with(0, &programs.etcd_3_6)?;
+    cluster.members[0].terminate()?;
+    cluster.restart_with(0, &builds.etcd_3_6)?;
     cluster.write_everywhere()?;
     for n in 1..3 {
-        cluster.restart_with(n, &programs.etcd_3_6)?;
+        cluster.restart_with(n, &builds.etcd_3_6)?;
         cluster.write_everywhere()?;
         cluster.wait_for_equal_hashes()?;
     }
@@ -44,43 +43,31 @@ pub fn run(programs: &Programs) -> Result<String, String> {
     Ok("3.5, ours, 3.7 and 3.6 followed each other in the same folders".to_owned())
 }
 
-impl Cluster<'_> {
-    fn restart_with(&mut self, n: usize, etcd: &Path) -> Result<(), String> {
-        self.kill(n)?;
-        self.start_with(n, etcd)
-    }
-
-    fn terminate(&mut self, n: usize) -> Result<(), String> {
-        self.members[n].process.take().ok_or("the member is not running")?.terminate()
-    }
-
-    fn start_with(&mut self, n: usize, etcd: &Path) -> Result<(), String> {
-        self.members[n].place.etcd = etcd.to_owned();
+impl Cluster {
+    /// Kills the member if it runs, and starts it with other programs.
+    fn restart_with(&mut self, n: usize, programs: &Programs) -> Outcome {
+        self.members[n].programs = programs.clone();
         self.start(n)
     }
 
     /// Waits until all members report this storage version.
-    fn wait_for_storage_version(&self, version: &str) -> Result<(), String> {
-        let mut last = String::new();
-        let moved = wait("all files are of one version", || {
-            let status = |place| self.status(place).map(|status| status["storageVersion"].clone());
-            let versions: Result<Vec<_>, String> =
-                self.members.iter().map(|member| status(&member.place)).collect();
-            last = format!("{versions:?}");
-            Ok(versions.is_ok_and(|versions| versions.iter().all(|it| it == version)))
-        });
-        moved.map_err(|error| format!("{error}: {last}, not {version}"))
+    fn wait_for_storage_version(&self, version: &str) -> Outcome {
+        (0..self.members.len()).try_for_each(|n| {
+            WAIT.until_ok(|| match &self.status(n)?["storageVersion"] {
+                found if found == version => Ok(()),
+                found => fail(format!("member {n} has the storage version {found}, not {version}")),
+            })
+        })
     }
 
     /// Checks that every member lists all members with their names and URLs.
-    fn check_member_lists(&self) -> Result<(), String> {
+    fn check_member_lists(&self) -> Outcome {
         for asked in &self.members {
-            let list = etcdctl::retry(self.programs, &asked.place, &["member", "list"])?;
-            for place in self.members.iter().map(|member| &member.place) {
-                let line =
-                    format!("started, {}, {}, {}, false", place.name, place.peer_url(), place.client_url());
+            let list = asked.etcdctl_until_ok(&["member", "list"])?;
+            for Member { name, peer_url, client_url, .. } in &self.members {
+                let line = format!("started, {name}, {peer_url}, {client_url}, false");
                 if !list.contains(&line) {
-                    return Err(format!("{} does not know {}:\n{list}", asked.place.name, place.name));
+                    return fail(format!("{} does not know {name}:\n{list}", asked.name));
                 }
             }
         }

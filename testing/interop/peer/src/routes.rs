@@ -1,20 +1,24 @@
 //! Sends the same requests to the peer ports of etcd and ours, and compares the responses.
 
-use std::path::Path;
+use std::io::Read;
 
 use membership::MemberId;
 use prost::Message as _;
 use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseTimeToLiveRequest};
 use proto::leasepb::LeaseInternalRequest;
 use raft::{Message, MessageType, Term, codec};
+use support::failure::{OrFail, Outcome, fail};
+use support::http::{Client, Response, TIMEOUT};
+use support::member::{Member, Programs};
 
-use crate::Programs;
-use crate::etcdctl;
-use crate::http::{Answer, request};
-use crate::process::Place;
+use crate::Builds;
 
 /// The peer URL that both servers advertise. It has no listener.
 const ADVERTISED: &str = "http://127.0.0.1:23800";
+
+/// Headers that members read, or that belong to the format of errors.
+const COMPARED_HEADERS: [&str; 5] =
+    ["allow", "content-type", "x-content-type-options", "x-etcd-cluster-id", "x-server-version"];
 
 /// An id that is never in the cluster.
 const STRANGER: MemberId = MemberId(0x77);
@@ -36,50 +40,67 @@ struct Cluster {
     lease: i64,
 }
 
-pub fn run(programs: &Programs) -> Result<String, String> {
-    let theirs = answers(programs, &programs.etcd_3_7)?;
-    let ours = answers(programs, &programs.ours)?;
+pub fn run(builds: &Builds) -> Outcome<String> {
+    let theirs = answers(&builds.etcd_3_7)?;
+    let ours = answers(&builds.ours)?;
     let mut differences = Vec::new();
     for ((name, theirs), (_, ours)) in theirs.iter().zip(&ours) {
         if theirs != ours {
-            differences.push(format!("{name}\n  theirs {theirs}\n  ours   {ours}"));
+            differences.push(format!("{name}\n  theirs {}\n  ours   {}", describe(theirs), describe(ours)));
         }
     }
     match differences.len() {
         0 => Ok(format!("{} requests answered alike", theirs.len())),
-        count => Err(format!("{count} of {} differ\n{}", theirs.len(), differences.join("\n"))),
+        count => fail(format!("{count} of {} differ\n{}", theirs.len(), differences.join("\n"))),
     }
 }
 
-fn answers(programs: &Programs, etcd: &Path) -> Result<Vec<(String, Answer)>, String> {
-    let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
-    let mut place = Place::new("m0", etcd, folder.path())?;
-    // The last value of a repeated flag wins.
-    place.more.push(format!("--initial-advertise-peer-urls={ADVERTISED}"));
-    let mut process = place.start(&format!("m0={ADVERTISED}"), "new")?;
-    process.ready()?;
-    let cluster = prepare(programs, &place)?;
+fn answers(programs: &Programs) -> Outcome<Vec<(String, Response)>> {
+    let folder = tempfile::tempdir()?;
+    let mut member = Member::new("m0", programs, folder.path())?;
+    member.initial_cluster = Some(format!("m0={ADVERTISED}"));
+    member.flag(format!("--initial-advertise-peer-urls={ADVERTISED}")).start()?;
+    member.wait_until_ready()?;
+    let cluster = prepare(&member)?;
     let mut answers = Vec::new();
     for case in cases(&cluster) {
-        let answer = request(place.peer_port, case.method, &case.path, &case.headers, &case.body)?;
-        answers.push((case.name.clone(), masked(&cluster, &place, answer)));
+        let answer = send(&member, &case)?;
+        answers.push((case.name.clone(), masked(&cluster, &member, answer)));
     }
     Ok(answers)
 }
 
-fn prepare(programs: &Programs, place: &Place) -> Result<Cluster, String> {
-    for n in 0..5 {
-        etcdctl::call(programs, place, &["put", &format!("k{n}"), "v"])?;
+fn send(member: &Member, case: &Case) -> Outcome<Response> {
+    let headers: Vec<_> = case.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+    let url = format!("{}{}", member.peer_url, case.path);
+    let mut response = Client::new(TIMEOUT).open(case.method, &url, &headers, &case.body)?;
+    response.headers.retain(|(name, _)| COMPARED_HEADERS.contains(&name.as_str()));
+    let mut body = Vec::new();
+    // The body of a raft stream is endless.
+    if !(case.path.starts_with("/raft/stream/") && response.status == 200) {
+        // etcd deliberately aborts some connections, so a truncated body is compared too.
+        let _ = response.body.read_to_end(&mut body);
     }
-    etcdctl::call(programs, place, &["compact", "3"])?;
-    let granted = etcdctl::json(programs, place, &["lease", "grant", "600"])?;
+    Ok(Response { status: response.status, headers: response.headers, body })
+}
+
+fn describe(response: &Response) -> String {
+    format!("{} {:?} \"{}\"", response.status, response.headers, response.body.escape_ascii())
+}
+
+fn prepare(member: &Member) -> Outcome<Cluster> {
+    for n in 0..5 {
+        member.etcdctl(&["put", &format!("k{n}"), "v"])?;
+    }
+    member.etcdctl(&["compact", "3"])?;
+    let granted = member.etcdctl_json(&["lease", "grant", "600"])?;
     let add = |name: &str, url: &str| {
         let url = format!("--peer-urls={url}");
-        let added = etcdctl::json(programs, place, &["member", "add", name, "--learner", &url])?;
-        added["member"]["ID"].as_u64().map(MemberId).ok_or_else(|| format!("no id in {added}"))
+        let added = member.etcdctl_json(&["member", "add", name, "--learner", &url])?;
+        added["member"]["ID"].as_u64().map(MemberId).or_fail(format!("no id in {added}"))
     };
     let removed = add("gone", "http://127.0.0.1:1")?;
-    etcdctl::call(programs, place, &["member", "remove", &removed.to_string()])?;
+    member.etcdctl(&["member", "remove", &removed.to_string()])?;
     let learner = add("learner", "http://127.0.0.1:2")?;
     let own = granted["member_id"].as_u64().or_else(|| granted["header"]["member_id"].as_u64());
     let cluster_id = granted["cluster_id"].as_u64().or_else(|| granted["header"]["cluster_id"].as_u64());
@@ -88,12 +109,12 @@ fn prepare(programs: &Programs, place: &Place) -> Result<Cluster, String> {
         (Some(own), Some(cluster_id), Some(lease)) => {
             Ok(Cluster { own: MemberId(own), cluster_id: format!("{cluster_id:x}"), removed, learner, lease })
         }
-        _ => Err(format!("no ids in {granted}")),
+        _ => fail(format!("no ids in {granted}")),
     }
 }
 
 /// Masks time-based ids, timestamps and the client URL.
-fn masked(cluster: &Cluster, place: &Place, mut answer: Answer) -> Answer {
+fn masked(cluster: &Cluster, member: &Member, mut answer: Response) -> Response {
     let lease = LeaseKeepAliveRequest { id: cluster.lease }.encode_to_vec();
     if let Some(at) = answer.body.windows(lease.len() - 1).position(|bytes| bytes == &lease[1..]) {
         answer.body.splice(at..at + lease.len() - 1, *b"<lease>");
@@ -101,7 +122,7 @@ fn masked(cluster: &Cluster, place: &Place, mut answer: Answer) -> Answer {
     let Ok(mut text) = String::from_utf8(answer.body.clone()) else { return answer };
     text = text.replace(&cluster.learner.0.to_string(), "<learner>");
     text = text.replace(&cluster.removed.0.to_string(), "<removed>");
-    text = text.replace(&place.client_url(), "<client>");
+    text = text.replace(&member.client_url.to_string(), "<client>");
     if let Some(list) = text.strip_prefix("[{").and_then(|text| text.strip_suffix("}]\n")) {
         // The server sorts by id, and the ids differ between runs.
         let mut members: Vec<&str> = list.split("},{").collect();

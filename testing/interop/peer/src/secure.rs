@@ -2,12 +2,15 @@
 
 use std::path::Path;
 
-use rcgen::{
-    BasicConstraints, CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, SanType, date_time_ymd,
+use support::certificates::rcgen::{
+    BasicConstraints, CustomExtension, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose, date_time_ymd,
 };
+use support::certificates::{Authority, CertificateParams, KeyKind, authority_params, params};
+use support::cluster;
+use support::failure::{During, Outcome, fail};
+use support::member::READY_MESSAGE;
 
-use crate::Programs;
+use crate::Builds;
 use crate::mixed::Cluster;
 
 /// The rejected member logs `REFUSED`, and the rejecting member logs `REJECTED`. Scripts search for both.
@@ -36,41 +39,38 @@ const UNFIT: [(&str, Change, &str); 3] = [
     ),
 ];
 
-pub fn run(programs: &Programs) -> Result<String, String> {
-    let with_context = |error: String| format!("with self-signed certificates: {error}");
-    self_signed(programs).map_err(with_context)?;
-    with_authority(programs).map_err(|error| format!("with certificates of an authority: {error}"))?;
+pub fn run(builds: &Builds) -> Outcome<String> {
+    self_signed(builds).during("with self-signed certificates")?;
+    with_authority(builds).during("with certificates of an authority")?;
     for turn in 0..STRANGE.len() {
-        strange(programs, turn)
-            .map_err(|error| format!("with strange certificates, turn {turn}: {error}"))?;
+        strange(builds, turn).during(format!("with strange certificates, turn {turn}"))?;
     }
     for (fault, change, reason) in UNFIT {
-        unfit(programs, change, reason).map_err(|error| format!("the authority {fault}: {error}"))?;
+        unfit(builds, change, reason).during(format!("the authority {fault}"))?;
     }
     for stranger in 0..3 {
-        wrong_name(programs, stranger)
-            .map_err(|error| format!("member {stranger} has a wrong name: {error}"))?;
+        wrong_name(builds, stranger).during(format!("member {stranger} has a wrong name"))?;
     }
     Ok("clusters formed by all kinds of certificates; a wrong name and three unfit authorities were refused by all, \
         with etcd's error messages"
         .to_owned())
 }
 
-fn self_signed(programs: &Programs) -> Result<(), String> {
-    let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
+fn self_signed(builds: &Builds) -> Outcome {
+    let folder = tempfile::tempdir()?;
     // With `--peer-auto-tls`, peer certificates are not verified, regardless of the other flags.
     let flags = ["--peer-auto-tls", "--peer-client-cert-auth", "--peer-cert-allowed-cn=nobody"];
     let flags = || Ok(flags.map(str::to_owned).to_vec());
-    let mut cluster = secure(programs, folder.path(), |_| flags())?;
+    let mut cluster = secure(builds, folder.path(), |_| flags())?;
     cluster.start_all()?;
     cluster.write_everywhere()?;
     cluster.wait_for_equal_hashes()
 }
 
-fn with_authority(programs: &Programs) -> Result<(), String> {
-    let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
-    let authority = Authority::new(folder.path(), |_| {})?;
-    let mut cluster = secure(programs, folder.path(), |_| authority.flags("good"))?;
+fn with_authority(builds: &Builds) -> Outcome {
+    let folder = tempfile::tempdir()?;
+    let authority = Authority::new(&folder.path().join("ca"))?;
+    let mut cluster = secure(builds, folder.path(), |_| only_good_peers(&authority, "good"))?;
     cluster.start_all()?;
     for leader in 0..cluster.members.len() {
         cluster.move_leader(leader)?;
@@ -80,121 +80,77 @@ fn with_authority(programs: &Programs) -> Result<(), String> {
 }
 
 /// Forms a cluster with the [`STRANGE`] certificates. `turn` rotates them among the members.
-fn strange(programs: &Programs, turn: usize) -> Result<(), String> {
-    let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
-    let authority = Authority::new(folder.path(), |_| {})?;
-    let mut cluster = secure(programs, folder.path(), |n| {
+fn strange(builds: &Builds, turn: usize) -> Outcome {
+    let folder = tempfile::tempdir()?;
+    let authority = Authority::new(&folder.path().join("ca"))?;
+    let mut cluster = secure(builds, folder.path(), |n| {
         let (name, change) = STRANGE[(n + turn) % STRANGE.len()];
-        authority.member(name, change)
+        peer_flags(&authority, name, change)
     })?;
     cluster.start_all()?;
     cluster.write_everywhere()?;
     cluster.wait_for_equal_hashes()
 }
 
-fn unfit(programs: &Programs, change: Change, reason: &str) -> Result<(), String> {
-    let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
-    let authority = Authority::new(folder.path(), change)?;
-    let mut cluster = secure(programs, folder.path(), |_| authority.member("member", |_| {}))?;
-    let initial = cluster.initial();
+fn unfit(builds: &Builds, change: Change, reason: &str) -> Outcome {
+    let folder = tempfile::tempdir()?;
+    let mut params = authority_params("authority");
+    change(&mut params);
+    let authority = Authority::from_params(&folder.path().join("ca"), params, KeyKind::Ecdsa)?;
+    let mut cluster = secure(builds, folder.path(), |_| peer_flags(&authority, "member", |_| {}))?;
+    cluster::launch(&mut cluster.members)?;
     for member in &mut cluster.members {
-        member.process = Some(member.place.start(&initial, "new")?);
-    }
-    for member in &cluster.members {
-        let process = member.process.as_ref().ok_or("the member is not running")?;
-        process.wait_for_log(REJECTED)?;
-        process.wait_for_log(reason)?;
-        if process.log_text().contains("ready to serve client requests") {
-            return Err(format!("{} has found a quorum", member.place.name));
+        member.wait_for_log(REJECTED)?;
+        member.wait_for_log(reason)?;
+        if member.log().contains(READY_MESSAGE) {
+            return fail(format!("{} has found a quorum", member.name));
         }
     }
     Ok(())
 }
 
-fn wrong_name(programs: &Programs, stranger: usize) -> Result<(), String> {
-    let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
-    let authority = Authority::new(folder.path(), |_| {})?;
+fn wrong_name(builds: &Builds, stranger: usize) -> Outcome {
+    let folder = tempfile::tempdir()?;
+    let authority = Authority::new(&folder.path().join("ca"))?;
     let name = |n| if n == stranger { "bad" } else { "good" };
-    let mut cluster = secure(programs, folder.path(), |n| authority.flags(name(n)))?;
-    let initial = cluster.initial();
-    for member in &mut cluster.members {
-        member.process = Some(member.place.start(&initial, "new")?);
-    }
+    let mut cluster = secure(builds, folder.path(), |n| only_good_peers(&authority, name(n)))?;
+    cluster::launch(&mut cluster.members)?;
     for (n, member) in cluster.members.iter_mut().enumerate() {
-        let process = member.process.as_mut().ok_or("the member is not running")?;
         if n == stranger {
-            process.wait_for_log(REFUSED)?;
+            member.wait_for_log(REFUSED)?;
         } else {
-            process.ready()?;
-            process.wait_for_log(REJECTED)?;
-            process.wait_for_log(REASON)?;
+            member.wait_until_ready()?;
+            member.wait_for_log(REJECTED)?;
+            member.wait_for_log(REASON)?;
         }
     }
     // The two others are a majority.
-    cluster.kill(stranger)?;
+    cluster.members[stranger].kill();
     cluster.write_everywhere()?;
     cluster.wait_for_equal_hashes()
 }
 
-fn secure<'a>(
-    programs: &'a Programs,
-    folder: &Path,
-    flags: impl Fn(usize) -> Result<Vec<String>, String>,
-) -> Result<Cluster<'a>, String> {
-    let mut cluster = Cluster::new(programs, folder)?;
+fn secure(builds: &Builds, folder: &Path, flags: impl Fn(usize) -> Outcome<Vec<String>>) -> Outcome<Cluster> {
+    let mut cluster = Cluster::new(builds, folder)?;
     for (n, member) in cluster.members.iter_mut().enumerate() {
-        member.place.peer_scheme = "https";
-        member.place.more.extend(flags(n)?);
+        member.peer_url.scheme = "https";
+        member.flags.extend(flags(n)?);
     }
     Ok(cluster)
 }
 
-struct Authority<'a> {
-    folder: &'a Path,
-    params: CertificateParams,
-    key: KeyPair,
+/// Issues a certificate for `common_name`. Returns flags that use it and accept only peers named `good`.
+fn only_good_peers(authority: &Authority, common_name: &str) -> Outcome<Vec<String>> {
+    let mut flags = peer_flags(authority, common_name, |_| {})?;
+    flags.push("--peer-cert-allowed-cn=good".to_owned());
+    Ok(flags)
 }
 
-impl Authority<'_> {
-    fn new(folder: &Path, change: Change) -> Result<Authority<'_>, String> {
-        let mut params = CertificateParams::default();
-        params.distinguished_name.push(DnType::CommonName, "authority");
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
-        change(&mut params);
-        let key = KeyPair::generate().map_err(|error| error.to_string())?;
-        let certificate = params.self_signed(&key).map_err(|error| error.to_string())?;
-        write(&folder.join("ca.pem"), &certificate.pem())?;
-        Ok(Authority { folder, params, key })
-    }
-
-    /// Issues a certificate for `common_name`. Returns flags that use it and accept only peers named `good`.
-    fn flags(&self, common_name: &str) -> Result<Vec<String>, String> {
-        let mut flags = self.member(common_name, |_| {})?;
-        flags.push("--peer-cert-allowed-cn=good".to_owned());
-        Ok(flags)
-    }
-
-    fn member(&self, common_name: &str, change: Change) -> Result<Vec<String>, String> {
-        let mut params = CertificateParams::default();
-        params.distinguished_name.push(DnType::CommonName, common_name);
-        params.subject_alt_names = vec![SanType::IpAddress(std::net::Ipv4Addr::LOCALHOST.into())];
-        params.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        change(&mut params);
-        let key = KeyPair::generate().map_err(|error| error.to_string())?;
-        let issuer = Issuer::from_params(&self.params, &self.key);
-        let certificate = params.signed_by(&key, &issuer).map_err(|error| error.to_string())?;
-        let file = |ending: &str| self.folder.join(format!("{common_name}.{ending}"));
-        write(&file("pem"), &certificate.pem())?;
-        write(&file("key"), &key.serialize_pem())?;
-        Ok(vec![
-            format!("--peer-cert-file={}", file("pem").display()),
-            format!("--peer-key-file={}", file("key").display()),
-            format!("--peer-trusted-ca-file={}", self.folder.join("ca.pem").display()),
-            "--peer-client-cert-auth".to_owned(),
-        ])
-    }
+fn peer_flags(authority: &Authority, common_name: &str, change: Change) -> Outcome<Vec<String>> {
+    let mut params = params(common_name, &["127.0.0.1"])?;
+    params.key_usages.clear();
+    change(&mut params);
+    Ok(authority.issue(&authority.file.with_file_name(common_name), &params)?.etcd_flags("peer-"))
 }
 
 fn any_policy() -> CustomExtension {
@@ -202,8 +158,4 @@ fn any_policy() -> CustomExtension {
     let mut extension = CustomExtension::from_oid_content(&[2, 5, 29, 32], policies.to_vec());
     extension.set_criticality(true);
     extension
-}
-
-fn write(path: &Path, text: &str) -> Result<(), String> {
-    std::fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))
 }

@@ -2,57 +2,57 @@
 //! ours.
 
 use serde_json::json;
+use support::failure::{During, Outcome, fail};
+use support::member::{Member, WAIT};
+use support::process;
 
-use crate::mixed::Cluster;
-use crate::process::{Place, wait};
-use crate::{Programs, etcdctl, gateway};
+use crate::mixed::{Cluster, USER};
+use crate::{Builds, gateway};
 
 const ROOT: &str = "root:r";
 
-pub fn run(programs: &Programs) -> Result<String, String> {
-    let as_root = Programs { user: Some(ROOT.to_owned()), ..programs.clone() };
-    let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
-    let mut cluster = Cluster::new(programs, folder.path())?;
+pub fn run(builds: &Builds) -> Outcome<String> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::new(builds, folder.path())?;
     for member in &mut cluster.members {
         // Every etcdctl call logs in, so keep hashing cheap.
-        member.place.more.push("--bcrypt-cost=4".to_owned());
+        member.flag("--bcrypt-cost=4");
     }
     cluster.start_all()?;
-    let places: Vec<Place> = cluster.members.iter().map(|member| member.place.clone()).collect();
-    for (place, words) in places.iter().zip([
+    for (member, words) in cluster.members.iter().zip([
         ["user", "add", ROOT].as_slice(),
         ["user", "grant-role", "root", "root"].as_slice(),
         ["auth", "enable"].as_slice(),
     ]) {
-        etcdctl::retry(programs, place, words)?;
+        member.etcdctl_until_ok(words)?;
     }
-    cluster.programs = &as_root;
+    cluster.act_as(Some(ROOT));
+    let count = cluster.members.len();
     let mut users = 0;
-    for leader in 0..places.len() {
+    for leader in 0..count {
         cluster.move_leader(leader)?;
-        for place in &places {
+        for member in &cluster.members {
             users += 1;
-            add_user(&as_root, place, users)?;
-            for asked in &places {
-                check_permissions(programs, asked, users)?;
+            add_user(member, users)?;
+            for asked in &cluster.members {
+                check_permissions(asked, users)?;
             }
         }
         cluster.write_everywhere()?;
         // Snapshots must carry the users too.
-        let behind = (leader + 1) % places.len();
+        let behind = (leader + 1) % count;
         cluster.catch_up_by_snapshot(behind)?;
-        check_permissions(programs, &places[behind], users)?;
+        check_permissions(&cluster.members[behind], users)?;
     }
-    for (at, place) in places.iter().enumerate() {
-        cluster.kill(at)?;
+    for at in 0..count {
         cluster.start(at)?;
         cluster.wait_for_equal_hashes()?;
-        check_permissions(programs, place, users)?;
+        check_permissions(&cluster.members[at], users)?;
     }
-    same_everywhere(&as_root, &places)?;
-    check_tokens_everywhere(&places)?;
-    etcdctl::retry(&as_root, &places[2], &["auth", "disable"])?;
-    cluster.programs = programs;
+    same_everywhere(&cluster.members)?;
+    check_tokens_everywhere(&cluster.members)?;
+    cluster.members[2].etcdctl_until_ok(&["auth", "disable"])?;
+    cluster.act_as(None);
     cluster.write_everywhere()?;
     Ok(format!(
         "{users} users made at each of etcd 3.7, etcd 3.6 and ours work at every member, under every leader"
@@ -60,7 +60,7 @@ pub fn run(programs: &Programs) -> Result<String, String> {
 }
 
 /// Adds a user that may read the prefix `<name>/` and write the key `<name>/own`.
-fn add_user(as_root: &Programs, place: &Place, number: usize) -> Result<(), String> {
+fn add_user(member: &Member, number: usize) -> Outcome {
     let (user, role) = (format!("u{number}"), format!("r{number}"));
     for words in [
         ["user", "add", &format!("{user}:p")].as_slice(),
@@ -69,62 +69,59 @@ fn add_user(as_root: &Programs, place: &Place, number: usize) -> Result<(), Stri
         ["role", "grant-permission", &role, "readwrite", &format!("{user}/own")].as_slice(),
         ["user", "grant-role", &user, &role].as_slice(),
     ] {
-        etcdctl::call(as_root, place, words)?;
+        member.etcdctl(words)?;
     }
     Ok(())
 }
 
-fn check_permissions(programs: &Programs, place: &Place, number: usize) -> Result<(), String> {
+fn check_permissions(member: &Member, number: usize) -> Outcome {
     let user = format!("u{number}");
     let (own, other) = (format!("{user}/own"), format!("{user}/other"));
-    let as_user = Programs { user: Some(format!("{user}:p")), ..programs.clone() };
-    etcdctl::retry(&as_user, place, &["put", &own, "x"])?;
-    etcdctl::retry(&as_user, place, &["get", &format!("{user}/"), "--prefix"])?;
-    let wrong = Programs { user: Some(format!("{user}:q")), ..programs.clone() };
+    let run_as = |asker: Option<&str>, words: &[&str]| {
+        process::output(member.etcdctl_command(words).env_remove(USER).envs(asker.map(|asker| (USER, asker))))
+    };
+    let (right, wrong) = (format!("{user}:p"), format!("{user}:q"));
+    let as_user = Some(right.as_str());
+    WAIT.until_ok(|| run_as(as_user, &["put", &own, "x"]))?;
+    WAIT.until_ok(|| run_as(as_user, &["get", &format!("{user}/"), "--prefix"]))?;
     for (asker, words, refusal) in [
-        (&as_user, ["put", &other, "x"].as_slice(), "permission denied"),
-        (&as_user, ["get", "k"].as_slice(), "permission denied"),
-        (&as_user, ["get", "k", "--consistency=s"].as_slice(), "permission denied"),
-        (&as_user, ["compaction", "1"].as_slice(), "permission denied"),
-        (&wrong, ["get", &own].as_slice(), "authentication failed"),
-        (programs, ["get", &own].as_slice(), "user name is empty"),
-        (programs, ["put", &own, "x"].as_slice(), "user name is empty"),
+        (as_user, ["put", &other, "x"].as_slice(), "permission denied"),
+        (as_user, ["get", "k"].as_slice(), "permission denied"),
+        (as_user, ["get", "k", "--consistency=s"].as_slice(), "permission denied"),
+        (as_user, ["compaction", "1"].as_slice(), "permission denied"),
+        (Some(wrong.as_str()), ["get", &own].as_slice(), "authentication failed"),
+        (None, ["get", &own].as_slice(), "user name is empty"),
+        (None, ["put", &own, "x"].as_slice(), "user name is empty"),
     ] {
-        match etcdctl::call(asker, place, words) {
-            Err(error) if error.contains(refusal) => {}
-            response => return Err(format!("{}: {words:?} of {:?}: {response:?}", place.name, asker.user)),
+        match run_as(asker, words) {
+            Err(error) if error.0.contains(refusal) => {}
+            response => return fail(format!("{}: {words:?} of {asker:?}: {response:?}", member.name)),
         }
     }
     Ok(())
 }
 
-fn same_everywhere(as_root: &Programs, places: &[Place]) -> Result<(), String> {
+fn same_everywhere(members: &[Member]) -> Outcome {
     for words in [["user", "list"].as_slice(), &["role", "list"], &["role", "get", "r1"], &["auth", "status"]]
     {
-        let response: Result<Vec<String>, String> =
-            places.iter().map(|place| etcdctl::retry(as_root, place, words)).collect();
+        let response: Outcome<Vec<String>> =
+            members.iter().map(|member| member.etcdctl_until_ok(words)).collect();
         let response = response?;
         if response.windows(2).any(|pair| pair[0] != pair[1]) {
-            return Err(format!("{words:?}: {response:?}"));
+            return fail(format!("{words:?}: {response:?}"));
         }
     }
     Ok(())
 }
 
 /// Checks that every member accepts the tokens issued by the others.
-fn check_tokens_everywhere(places: &[Place]) -> Result<(), String> {
-    for place in places {
-        let header = [gateway::log_in(place, "u1", "p")?];
-        for asked in places {
-            let mut last = None;
-            // Retry, because Go members do not wait until they have applied the token's entry.
-            let known = wait("the token is known", || {
-                // The key `u1/own`.
-                last = gateway::post(asked, &header, "/v3/kv/range", &json!({"key": "dTEvb3du"})).err();
-                Ok(last.is_none())
-            });
-            known
-                .map_err(|error| format!("a token of {} at {}: {error}: {last:?}", place.name, asked.name))?;
+fn check_tokens_everywhere(members: &[Member]) -> Outcome {
+    for member in members {
+        let token = gateway::log_in(member, "u1:p")?;
+        for asked in members {
+            // Retry, because Go members do not wait until they have applied the token's entry. The key is `u1/own`.
+            WAIT.until_ok(|| gateway::post(asked, Some(&token), "kv/range", &json!({"key": "dTEvb3du"})))
+                .during(format!("a token of {}", member.name))?;
         }
     }
     Ok(())

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::http;
-use crate::process::Place;
+use support::failure::Outcome;
+use support::member::Member;
 
 /// Prefixes of metrics that are not compared.
 const NOT_COMPARED: &[&str] = &[
@@ -31,12 +31,12 @@ const NOT_COMPARED: &[&str] = &[
 /// Names of the metrics that are not zero on some member.
 pub type Moved = BTreeSet<String>;
 
-pub fn moved(places: &[&Place]) -> Result<Moved, String> {
+pub fn moved(members: &[Member]) -> Outcome<Moved> {
     let mut moved = Moved::new();
-    for place in places {
-        let page = http::request(place.client_port, "GET", "/metrics", &[], b"")?;
-        moved
-            .extend(String::from_utf8_lossy(&page.body).lines().filter_map(name_if_moved).map(str::to_owned));
+    for member in members {
+        moved.extend(
+            member.http("GET", "/metrics", "")?.text().lines().filter_map(name_if_moved).map(str::to_owned),
+        );
     }
     Ok(moved)
 }

@@ -4,15 +4,17 @@ mod log;
 mod metrics;
 mod scenario;
 
-use crate::Programs;
+use support::failure::{During, Outcome, fail};
 
-pub fn run(programs: &Programs) -> Result<String, String> {
-    let theirs = scenario::run(programs, &programs.etcd_3_7).map_err(|error| format!("etcd: {error}"))?;
-    let ours = scenario::run(programs, &programs.ours).map_err(|error| format!("ours: {error}"))?;
+use crate::Builds;
+
+pub fn run(builds: &Builds) -> Outcome<String> {
+    let theirs = scenario::run(&builds.etcd_3_7).during("etcd")?;
+    let ours = scenario::run(&builds.ours).during("ours")?;
     let mut differences = log::differences(&theirs.log, &ours.log);
     differences.extend(metrics::differences(&theirs.moved, &ours.moved));
     if !differences.is_empty() {
-        return Err(differences.join("\n"));
+        return fail(differences.join("\n"));
     }
     let (messages, metrics) =
         (log::compared_messages().count(), theirs.moved.intersection(&ours.moved).count());

@@ -3,11 +3,14 @@
 use std::path::Path;
 
 use serde_json::json;
+use support::cluster;
+use support::failure::{OrFail, Outcome, fail};
+use support::http::{Client, TIMEOUT};
+use support::member::{Member, Programs, WAIT};
 
 use super::metrics::{self, Moved};
+use crate::gateway;
 use crate::mixed::Cluster;
-use crate::process::{Place, Process, wait};
-use crate::{Programs, etcdctl, gateway, http};
 
 const FLAGS: &str = "--snapshot-count=50 --snapshot-catchup-entries=20 --quota-backend-bytes=3000000 \
     --feature-gates=InitialCorruptCheck=true,CompactHashCheck=true --compact-hash-check-time=1s \
@@ -19,14 +22,13 @@ pub struct Observed {
     pub moved: Moved,
 }
 
-pub fn run(programs: &Programs, etcd: &Path) -> Result<Observed, String> {
-    let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
-    let members = ["m0", "m1", "m2"].map(|name| (name, etcd, FLAGS));
-    let mut life =
-        Life { cluster: Cluster::of(programs, folder.path(), &members)?, root: folder.path(), etcd };
+pub fn run(programs: &Programs) -> Outcome<Observed> {
+    let folder = tempfile::tempdir()?;
+    let members = ["m0", "m1", "m2"].map(|name| (name, programs, FLAGS));
+    let mut life = Life { cluster: Cluster::of(folder.path(), &members)?, root: folder.path() };
     // The logs are compared for etcd's manual recovery from the quota.
     for member in &mut life.cluster.members {
-        member.place.variables = &[("ETCD_MAINTENANCE", "etcd")];
+        member.variable("ETCD_MAINTENANCE", "etcd");
     }
     life.cluster.start_all()?;
     life.cluster.move_leader(1)?;
@@ -36,40 +38,30 @@ pub fn run(programs: &Programs, etcd: &Path) -> Result<Observed, String> {
     life.manage_users()?;
     life.exceed_the_quota()?;
     life.change_members()?;
-    let places: Vec<&Place> = life.cluster.members.iter().map(|member| &member.place).collect();
-    let moved = metrics::moved(&places)?;
+    let moved = metrics::moved(&life.cluster.members)?;
     life.ask_for_wrong_streams()?;
     life.start_without_data()?;
     life.force_new_cluster()?;
     let read = |name| std::fs::read_to_string(folder.path().join(name).join("log"));
     let log: Result<String, _> = ["m0", "m1", "m2", "m3"].into_iter().map(read).collect();
-    Ok(Observed { log: log.map_err(|error| error.to_string())?, moved })
+    Ok(Observed { log: log?, moved })
 }
 
 struct Life<'a> {
-    cluster: Cluster<'a>,
+    cluster: Cluster,
     root: &'a Path,
-    etcd: &'a Path,
 }
 
 impl Life<'_> {
-    fn place(&self, n: usize) -> &Place {
-        &self.cluster.members[n].place
+    fn member(&self, n: usize) -> &Member {
+        &self.cluster.members[n]
     }
 
-    fn process(&self, n: usize) -> Result<&Process, String> {
-        Ok(self.cluster.members[n].process.as_ref().ok_or("the member is not running")?)
+    fn ctl(&self, line: &str) -> Outcome<String> {
+        self.member(0).etcdctl_until_ok(&line.split(' ').collect::<Vec<_>>())
     }
 
-    fn stop(&mut self, n: usize) -> Result<(), String> {
-        self.cluster.members[n].process.take().ok_or("the member is not running")?.terminate()
-    }
-
-    fn ctl(&self, line: &str) -> Result<String, String> {
-        etcdctl::retry(self.cluster.programs, self.place(0), &line.split(' ').collect::<Vec<_>>())
-    }
-
-    fn serve_clients(&self) -> Result<(), String> {
+    fn serve_clients(&self) -> Outcome {
         let lease = second_word(&self.ctl("lease grant 600")?)?;
         self.ctl(&format!("lease keep-alive --once {lease}"))?;
         self.ctl(&format!("lease revoke {lease}"))?;
@@ -78,17 +70,17 @@ impl Life<'_> {
         let lock = || self.ctl("lock name sleep 1");
         std::thread::scope(|scope| {
             let other = scope.spawn(lock);
-            lock().and(other.join().map_err(|_| "a thread panicked")?)
+            lock().and(other.join().ok().or_fail("a thread panicked")?)
         })?;
         self.ctl("del b1")?;
-        gateway::post(self.place(0), &[], "/v3/maintenance/hash", &json!({}))?;
-        http::request(self.place(0).client_port, "GET", "/health", &[], b"")?;
-        http::request(self.place(0).client_port, "GET", "/readyz", &[], b"")?;
+        self.member(0).call("maintenance/hash", &json!({}))?;
+        self.member(0).http("GET", "/health", "")?;
+        self.member(0).http("GET", "/readyz", "")?;
         self.ctl(&format!("snapshot save {}", self.root.join("backup").display()))?;
-        wait("the lease expires", || Ok(self.ctl("lease list")?.contains("found 0 leases")))
+        WAIT.until_true("the lease expires", || Ok(self.ctl("lease list")?.contains("found 0 leases")))
     }
 
-    fn manage_users(&self) -> Result<(), String> {
+    fn manage_users(&self) -> Outcome {
         let lines = [
             "user add root:secret",
             "user add guest:secret",
@@ -102,98 +94,96 @@ impl Life<'_> {
             "auth enable",
         ];
         lines.into_iter().try_for_each(|line| self.ctl(line).map(drop))?;
-        if gateway::log_in(self.place(0), "root", "wrong").is_ok() {
-            return Err("a wrong password was accepted".to_owned());
+        if gateway::log_in(self.member(0), "root:wrong").is_ok() {
+            return fail("a wrong password was accepted");
         }
         self.ctl("--user=root:secret auth disable").map(drop)
     }
 
     /// Fills the store, and recovers as etcd's manual describes it.
-    fn exceed_the_quota(&self) -> Result<(), String> {
+    fn exceed_the_quota(&mut self) -> Outcome {
         let put = json!({"key": "Ymln", "value": "AAAA".repeat(100_000)});
-        wait("the quota is exceeded", || {
-            let outcome = gateway::post(self.place(0), &[], "/v3/kv/put", &put);
-            Ok(outcome.is_err_and(|error| error.contains("database space exceeded")))
+        WAIT.until_true("the quota is exceeded", || {
+            let outcome = self.member(0).call("kv/put", &put);
+            Ok(outcome.is_err_and(|error| error.0.contains("database space exceeded")))
         })?;
-        wait("the alarm is raised", || Ok(self.ctl("alarm list")?.contains("NOSPACE")))?;
-        http::request(self.place(0).client_port, "GET", "/health", &[], b"")?;
-        let revision = &self.cluster.status(self.place(0))?["header"]["revision"];
+        WAIT.until_true("the alarm is raised", || Ok(self.ctl("alarm list")?.contains("NOSPACE")))?;
+        self.member(0).http("GET", "/health", "")?;
+        let revision = &self.cluster.status(0)?["header"]["revision"];
         self.ctl(&format!("compaction {revision}"))?;
-        (0..3).try_for_each(|n| self.process(n)?.wait_for_log("finished scheduled compaction"))?;
+        self.cluster
+            .members
+            .iter_mut()
+            .try_for_each(|member| member.wait_for_log("finished scheduled compaction"))?;
         self.ctl("defrag --cluster")?;
         self.ctl("alarm disarm")?;
         self.ctl("put after recovery").map(drop)
     }
 
-    fn change_members(&mut self) -> Result<(), String> {
-        let place = Place::new("m3", self.etcd, self.root)?;
-        let urls = format!("--peer-urls={}", place.peer_url());
+    fn change_members(&mut self) -> Outcome {
+        let mut member = Member::new("m3", &self.member(0).programs, self.root)?;
+        let urls = format!("--peer-urls={}", member.peer_url);
         let id = second_word(&self.ctl(&format!("member add m3 --learner {urls}"))?)?;
-        let initial = format!("{},{}", self.cluster.initial(), place.named_url());
-        let mut process = place.start(&initial, "existing")?;
-        process.ready()?;
+        cluster::join(&self.cluster.members, &mut member)?;
+        member.wait_until_ready()?;
         self.ctl(&format!("member promote {id}"))?;
         self.ctl(&format!("member update {id} {urls}"))?;
         self.ctl(&format!("member remove {id}"))?;
-        process.wait_for_exit()?;
+        member.wait_for_exit()?;
         // A removed member is started again.
-        place.start(&initial, "existing")?.wait_for_exit()
+        member.start()?;
+        member.wait_for_exit().map(drop)
     }
 
     /// Requests a raft stream as an unknown member, and as a known member with the wrong recipient id.
-    fn ask_for_wrong_streams(&self) -> Result<(), String> {
-        let header = self.cluster.status(self.place(1))?["header"].clone();
+    fn ask_for_wrong_streams(&self) -> Outcome {
+        let header = self.cluster.status(1)?["header"].clone();
         let hex = |name| format!("{:x}", header[name].as_u64().unwrap_or_default());
-        let headers = [
-            ("X-Etcd-Cluster-ID", hex("cluster_id")),
-            ("X-Server-Version", "3.7.0".to_owned()),
-            ("X-Raft-To", "1".to_owned()),
-        ];
-        let headers = headers.map(|(name, value)| (name.to_owned(), value));
+        let cluster_id = hex("cluster_id");
+        let headers =
+            [("X-Etcd-Cluster-ID", &*cluster_id), ("X-Server-Version", "3.7.0"), ("X-Raft-To", "1")];
         for sender in ["2".to_owned(), hex("member_id")] {
-            http::request(
-                self.place(0).peer_port,
-                "GET",
-                &format!("/raft/stream/message/{sender}"),
-                &headers,
-                b"",
-            )?;
+            let url = format!("{}/raft/stream/message/{sender}", self.member(0).peer_url);
+            Client::new(TIMEOUT).open("GET", &url, &headers, b"")?;
         }
         Ok(())
     }
 
     /// Starts a member that has lost its data: first with its old flags, then as part of another cluster.
-    fn start_without_data(&mut self) -> Result<(), String> {
+    fn start_without_data(&mut self) -> Outcome {
         self.cluster.move_leader(2)?;
-        self.stop(2)?;
-        let mut place = self.place(2).clone();
-        std::fs::remove_dir_all(place.folder.join("data")).map_err(|error| error.to_string())?;
-        place.start(&self.cluster.initial(), "new")?.wait_for_exit()?;
-        place.name = "stranger".to_owned();
-        place.more = vec!["--initial-cluster-token=another".to_owned()];
-        let stranger = place.start(&place.named_url(), "new")?;
-        stranger.wait_for_log("request cluster ID mismatch")?;
-        self.process(0)?.wait_for_log(r#""error":"cluster ID mismatch""#)
+        let member = &mut self.cluster.members[2];
+        member.terminate()?;
+        member.wipe()?;
+        member.start()?;
+        member.wait_for_exit()?;
+        (member.name, member.initial_cluster) = ("stranger".to_owned(), None);
+        member.flags = vec!["--initial-cluster-token=another".to_owned()];
+        member.start()?;
+        member.wait_for_log("request cluster ID mismatch")?;
+        self.cluster.members[0].wait_for_log(r#""error":"cluster ID mismatch""#)?;
+        self.cluster.members[2].kill();
+        Ok(())
     }
 
     /// Loses the quorum, and recovers with `--force-new-cluster`.
-    fn force_new_cluster(&mut self) -> Result<(), String> {
+    fn force_new_cluster(&mut self) -> Outcome {
         self.cluster.move_leader(1)?;
-        let losses = |life: &Self| life.process(0).map(|it| it.log_text().matches("lost leader").count());
-        let before = losses(self)?;
-        self.cluster.kill(1)?;
-        wait("the leader is lost", || Ok(losses(self)? > before))?;
-        self.stop(0)?;
+        let losses = |member: &Member| member.log().matches("lost leader").count();
+        let before = losses(self.member(0));
+        self.cluster.members[1].kill();
+        self.cluster.members[0].wait_until("the leader is lost", |member| losses(member) > before)?;
+        self.cluster.members[0].terminate()?;
         let flags = ["--force-new-cluster", "--auto-compaction-retention=1s", "--log-level=debug"];
-        self.cluster.members[0].place.more = flags.map(str::to_owned).into();
+        self.cluster.members[0].flags = flags.map(str::to_owned).into();
         self.cluster.start(0)?;
         self.ctl("put alone v")?;
         self.ctl("endpoint status")?;
-        self.process(0)?.wait_for_log("completed auto periodic compaction")?;
-        self.stop(0)
+        self.cluster.members[0].wait_for_log("completed auto periodic compaction")?;
+        self.cluster.members[0].terminate().map(drop)
     }
 }
 
-fn second_word(text: &str) -> Result<String, String> {
-    text.split_whitespace().nth(1).map(str::to_owned).ok_or_else(|| format!("no id in {text:?}"))
+fn second_word(text: &str) -> Outcome<String> {
+    text.split_whitespace().nth(1).map(str::to_owned).or_fail(format!("no id in {text:?}"))
 }
