@@ -82,7 +82,7 @@ fn port_in_use(site: &Site) -> Outcome {
     let [mut a] = plan(site)?;
     let other = TcpListener::bind(a.client_url.address)?;
     a.start()?;
-    a.exits(&["address already in use", &a.client_url.address.port().to_string(), "ss -ltnp"])?;
+    a.exits(&["address already in use", &a.client_url.port().to_string(), "ss -ltnp"])?;
     drop(other);
     a.serve()
 }

@@ -1,38 +1,39 @@
 //! Runs the etcdctl cases. The reference is Go's etcdctl against Go's server. It is compared with our etcdctl
 //! against Go's server, and with Go's etcdctl against our server.
 
+use support::cluster::{self, endpoints_flag};
+use support::failure::{During, Failure, OrFail, Outcome, fail};
+use support::member::{Member, Programs, Url, WAIT};
 use tempfile::TempDir;
 
 use crate::case::Step;
-use crate::cluster::Cluster;
-use crate::member::Ports;
+use crate::cluster::{align_leader_and_term, free_urls, ids, plan};
 use crate::run::Runner;
 use crate::transcript::{Run, Tally, Transcript, compare};
-use crate::{Options, Programs, cases, http_proxy, invocations};
+use crate::{Options, cases, http_proxy, invocations};
 
 const CLUSTER_SIZE: usize = 3;
 /// The number of additional members that cases may add.
 const SPARE: usize = 2;
 
 /// Runs the single-member cases.
-pub fn run(options: &Options) -> Result<Tally, String> {
+pub fn run(options: &Options) -> Outcome<Tally> {
     compare_all(options, &cases("etcdctl")?, 1, 0)
 }
 
 /// Runs the three-member cases.
-pub fn run_cluster(options: &Options) -> Result<Tally, String> {
+pub fn run_cluster(options: &Options) -> Outcome<Tally> {
     compare_all(options, &cases("etcdctl-cluster")?, CLUSTER_SIZE, SPARE)
 }
 
-fn compare_all(options: &Options, steps: &[Step], size: usize, spare: usize) -> Result<Tally, String> {
-    let (ports, dead) = Ports::free(size + spare)?;
+fn compare_all(options: &Options, steps: &[Step], size: usize, spare: usize) -> Outcome<Tally> {
+    let (urls, dead) = (free_urls(size + spare)?, Url::free()?);
     let (theirs, ours) = (&options.theirs, &options.ours);
-    let pass = |title: &str, tool: &Programs, servers: &Programs| -> Result<Run, String> {
-        let folder = TempDir::new().map_err(|error| error.to_string())?;
-        let mut cluster = Cluster::new(&servers.etcd, &theirs.etcdctl, &ports, folder.path());
-        let mut pass = Pass::start(&mut cluster, tool, size, dead, &folder)
-            .map_err(|error| format!("{title}: {error}"))?;
-        let transcripts = pass.run(steps).map_err(|error| format!("{title}, {error}"))?;
+    let pass = |title: &str, tool: &Programs, servers: &Programs| -> Outcome<Run> {
+        let folder = TempDir::new()?;
+        let members = plan(servers, theirs, &urls, folder.path())?;
+        let mut pass = Pass::start(members, tool, size, dead, &folder).during(title)?;
+        let transcripts = pass.run(steps).during(title)?;
         Ok(Run { title: title.to_owned(), transcripts })
     };
     let expected = pass("etcd's etcdctl at etcd", theirs, theirs)?;
@@ -45,14 +46,14 @@ fn compare_all(options: &Options, steps: &[Step], size: usize, spare: usize) -> 
     Ok(total)
 }
 
-pub struct Pass<'a> {
+pub struct Pass {
     pub runner: Runner,
-    cluster: &'a mut Cluster,
-    /// The current members, as indexes into `cluster.members`.
+    members: Vec<Member>,
+    /// The current members, as indexes into `members`.
     joined: Vec<usize>,
 }
 
-impl<'a> Pass<'a> {
+impl Pass {
     /// Starts the cluster and defines the variables of the cases:
     /// - `$E0`, `$P0`, `$M0`: the endpoint, peer URL and id of member 0, and so on.
     /// - `$ENDPOINT`, `$PORT`, `$PROXY`: `$E0`, its port, and an HTTP proxy in front of it.
@@ -60,57 +61,58 @@ impl<'a> Pass<'a> {
     /// - `$DEAD`: an address without a listener.
     /// - `$CR`, `$LF`: line breaks.
     pub fn start(
-        cluster: &'a mut Cluster,
+        mut members: Vec<Member>,
         tool: &Programs,
         size: usize,
-        dead: u16,
+        dead: Url,
         folder: &TempDir,
-    ) -> Result<Pass<'a>, String> {
-        cluster.start(size)?;
+    ) -> Outcome<Pass> {
+        cluster::start(&mut members[..size])?;
         let mut runner = Runner::new(&tool.etcdctl, folder.path(), without_logs);
-        for (n, member) in cluster.members.iter().enumerate() {
-            runner.name(&format!("E{n}"), &member.ports.endpoint());
-            runner.name(&format!("P{n}"), &member.ports.peer_url());
+        for (n, member) in members.iter().enumerate() {
+            runner.name(&format!("E{n}"), &member.client_url.address.to_string());
+            runner.name(&format!("P{n}"), &member.peer_url.to_string());
         }
-        let endpoint = cluster.members[0].ports.endpoint();
+        let endpoint = members[0].client_url.address.to_string();
         runner.name("ENDPOINT", &endpoint);
         runner.env("ETCDCTL_ENDPOINTS", &endpoint);
-        runner.name("ALL", &cluster.endpoints(size));
-        runner.name("DEAD", &format!("127.0.0.1:{dead}"));
-        runner.name("PORT", &cluster.members[0].ports.client.to_string());
-        runner.name("PROXY", &http_proxy::start(endpoint).map_err(|error| error.to_string())?.to_string());
+        let all: Vec<String> = members[..size].iter().map(|it| it.client_url.address.to_string()).collect();
+        runner.name("ALL", &all.join(","));
+        runner.name("DEAD", &dead.address.to_string());
+        runner.name("PORT", &members[0].client_url.port().to_string());
+        runner.name("PROXY", &http_proxy::start(endpoint)?.to_string());
         runner.name("CR", "\r");
         runner.name("LF", "\n");
         if size > 1 {
-            cluster.align_leader_and_term(size)?;
-            for (n, id) in cluster.ids(size)?.iter().enumerate() {
+            align_leader_and_term(&members[..size])?;
+            for (n, id) in ids(&members[..size])?.iter().enumerate() {
                 runner.name(&format!("M{n}"), id);
             }
         }
-        Ok(Pass { runner, cluster, joined: (0..size).collect() })
+        Ok(Pass { runner, members, joined: (0..size).collect() })
     }
 
-    pub fn run(&mut self, steps: &[Step]) -> Result<Vec<Transcript>, String> {
+    pub fn run(&mut self, steps: &[Step]) -> Outcome<Vec<Transcript>> {
         let mut transcripts = Vec::new();
         for step in steps {
             match step {
                 Step::Invoke(case) => {
                     let transcript =
-                        self.runner.run(case).map_err(|error| self.explain(error, &transcripts))?;
+                        self.runner.run(case).map_err(|error| self.explain(error.0, &transcripts))?;
                     transcripts.push(transcript);
                 }
-                Step::Act { place, words } => self.act(words).map_err(|error| format!("{place}: {error}"))?,
+                Step::Act { place, words } => self.act(words).during(place)?,
             }
         }
         Ok(transcripts)
     }
 
     /// Adds the last results and the first member's log to an error, because an earlier step may have caused it.
-    fn explain(&self, mut error: String, transcripts: &[Transcript]) -> String {
+    fn explain(&self, mut error: String, transcripts: &[Transcript]) -> Failure {
         for Transcript { stdout, stderr, code } in &transcripts[transcripts.len().saturating_sub(5)..] {
             error += &format!("\nearlier: exit code {code}, stdout {stdout:?}, stderr {stderr:?}");
         }
-        self.cluster.members[0].with_log(&error)
+        self.members[0].failure(error)
     }
 
     /// Executes an `@` line.
@@ -121,47 +123,44 @@ impl<'a> Pass<'a> {
     /// | `@ stop N` | stops it |
     /// | `@ forget N` | stops it, deletes its data, and omits it from later `--initial-cluster` values |
     /// | `@ leader N` | waits until all running members report it as the leader |
-    fn act(&mut self, words: &[String]) -> Result<(), String> {
-        let [verb, number] = words else { return Err("a step has two words".to_owned()) };
-        let n: usize = number.parse().map_err(|error| format!("{number}: {error}"))?;
-        let member = self.cluster.members.get_mut(n).ok_or("no such member")?;
+    fn act(&mut self, words: &[String]) -> Outcome {
+        let [verb, number] = words else { return fail("a step has two words") };
+        let n: usize = number.parse().during(number)?;
+        self.members.get(n).or_fail("no such member")?;
         match verb.as_str() {
             "start" => {
                 if !self.joined.contains(&n) {
                     self.joined.push(n);
                 }
-                let named = self.joined.iter().map(|&n| self.cluster.members[n].named_url());
-                let named = named.collect::<Vec<_>>().join(",");
-                let member = &mut self.cluster.members[n];
-                member.start(&named, "existing")?;
-                member.ready()
+                let initial = cluster::initial(self.joined.iter().map(|&n| &self.members[n]));
+                self.members[n].initial_cluster = Some(initial);
+                self.members[n].flag("--initial-cluster-state=existing").start()?;
+                self.members[n].wait_until_ready()
             }
-            "stop" => member.stop(),
+            "stop" => self.stop(n),
             "forget" => {
                 self.joined.retain(|&joined| joined != n);
-                member.stop()?;
-                match std::fs::remove_dir_all(&member.data_dir) {
-                    Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.to_string()),
-                    _ => Ok(()),
-                }
+                self.stop(n)?;
+                if self.members[n].data_dir.exists() { self.members[n].wipe() } else { Ok(()) }
             }
             "leader" => self.wait_for_leader(n),
-            unknown => Err(format!("no step {unknown:?}")),
+            unknown => fail(format!("no step {unknown:?}")),
         }
     }
 
-    fn wait_for_leader(&self, n: usize) -> Result<(), String> {
-        let running = self.joined.iter().map(|&n| &self.cluster.members[n]).filter(|it| it.is_running());
-        let endpoints: Vec<String> = running.map(|member| member.ports.endpoint()).collect();
-        let leader = self.cluster.members[n].ports.endpoint();
-        self.cluster.wait("all members agree on the leader", || {
-            let id = self.cluster.json(&leader, &["endpoint", "status"])?;
-            let id = id[0]["Status"]["header"]["member_id"].clone();
-            let all = self.cluster.json(&endpoints.join(","), &["endpoint", "status"])?;
-            let agree = |all: &serde_json::Value| {
-                all.as_array().is_some_and(|all| all.iter().all(|it| it["Status"]["leader"] == id))
-            };
-            Ok(agree(&all).then_some(()))
+    fn stop(&mut self, n: usize) -> Outcome {
+        if self.members[n].pid().is_some() { self.members[n].terminate().map(drop) } else { Ok(()) }
+    }
+
+    fn wait_for_leader(&self, n: usize) -> Outcome {
+        let (leader, running) =
+            (&self.members[n], self.members.iter().filter(|member| member.pid().is_some()));
+        let endpoints = endpoints_flag(running);
+        WAIT.until_ok(|| {
+            let id = leader.etcdctl_json(&["endpoint", "status"])?[0]["Status"]["header"]["member_id"].take();
+            let all = leader.etcdctl_json(&[&endpoints, "endpoint", "status"])?;
+            let agree = all.as_array().is_some_and(|all| all.iter().all(|it| it["Status"]["leader"] == id));
+            if agree { Ok(()) } else { fail(format!("not all members follow {id}: {all}")) }
         })
     }
 }

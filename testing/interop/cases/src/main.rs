@@ -23,7 +23,6 @@ mod etcdctl;
 mod etcdutl;
 mod http_proxy;
 mod mask;
-mod member;
 mod pty;
 mod run;
 mod shells;
@@ -34,25 +33,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use case::Step;
+use support::failure::{During, Failure, OrFail, Outcome, fail};
+use support::member::Programs;
 use transcript::Tally;
-
-/// The programs of one implementation.
-#[derive(Clone, Debug)]
-pub struct Programs {
-    pub etcd: PathBuf,
-    pub etcdctl: PathBuf,
-    pub etcdutl: PathBuf,
-}
-
-impl Programs {
-    fn within(folder: &Path) -> Programs {
-        Programs {
-            etcd: folder.join("etcd"),
-            etcdctl: folder.join("etcdctl"),
-            etcdutl: folder.join("etcdutl"),
-        }
-    }
-}
 
 pub struct Options {
     pub theirs: Programs,
@@ -68,7 +51,7 @@ impl Options {
     }
 }
 
-type Suite = (&'static str, fn(&Options) -> Result<Tally, String>);
+type Suite = (&'static str, fn(&Options) -> Outcome<Tally>);
 
 const SUITES: [Suite; 5] = [
     ("etcdctl", etcdctl::run),
@@ -109,41 +92,40 @@ fn main() -> ExitCode {
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-fn options() -> Result<Options, String> {
+fn options() -> Outcome<Options> {
     let mut arguments = std::env::args().skip(1);
     let (mut peers, mut ours, mut only, mut suites) = (None, None, None, Vec::new());
     while let Some(argument) = arguments.next() {
-        let mut value = || arguments.next().ok_or_else(|| format!("{argument} needs a value"));
+        let mut value = || arguments.next().or_fail(format!("{argument} needs a value"));
         match argument.as_str() {
             "--peers" => peers = Some(PathBuf::from(value()?)),
             "--ours" => ours = Some(PathBuf::from(value()?)),
             "--only" => only = Some(value()?),
             name if SUITES.iter().any(|(suite, _)| *suite == name) => suites.push(argument),
-            unknown => return Err(format!("no suite {unknown:?}")),
+            unknown => return fail(format!("no suite {unknown:?}")),
         }
     }
-    let peers = peers.ok_or("--peers is needed")?;
+    let peers = peers.or_fail("--peers is needed")?;
     Ok(Options {
-        theirs: Programs::within(&peers.join("etcd-3.7")),
-        ours: Programs::within(&ours.ok_or("--ours is needed")?),
+        theirs: Programs::in_folder(peers.join("etcd-3.7")),
+        ours: Programs::in_folder(ours.or_fail("--ours is needed")?),
         only,
         suites,
     })
 }
 
 /// Reads all case files in a folder of `testing/interop`, sorted by name.
-fn cases(folder: &str) -> Result<Vec<Step>, String> {
+fn cases(folder: &str) -> Outcome<Vec<Step>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder);
-    let failed = |path: &Path, error: std::io::Error| format!("{}: {error}", path.display());
-    let entries = std::fs::read_dir(&folder).map_err(|error| failed(&folder, error))?;
+    let entries = std::fs::read_dir(&folder).during(folder.display())?;
     let mut files: Vec<PathBuf> = entries.filter_map(Result::ok).map(|entry| entry.path()).collect();
     files.retain(|path| path.extension().is_some_and(|extension| extension == "txt"));
     files.sort();
     let mut steps = Vec::new();
     for file in files {
-        let text = std::fs::read_to_string(&file).map_err(|error| failed(&file, error))?;
+        let text = std::fs::read_to_string(&file).during(file.display())?;
         let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        steps.extend(case::parse(&name, &text)?);
+        steps.extend(case::parse(&name, &text).map_err(Failure)?);
     }
     Ok(steps)
 }

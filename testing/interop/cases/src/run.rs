@@ -9,6 +9,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
+use support::failure::{During, Outcome, fail};
 
 use crate::case::Case;
 use crate::end::{End, Method, Trigger, send};
@@ -85,10 +86,10 @@ impl Runner {
         self.names.insert(name.to_owned(), value.to_owned());
     }
 
-    pub fn run(&mut self, case: &Case) -> Result<Transcript, String> {
+    pub fn run(&mut self, case: &Case) -> Outcome<Transcript> {
         let start = Instant::now();
         let raw = loop {
-            let raw = self.once(case).map_err(|error| format!("{}: {error}", case.place))?;
+            let raw = self.once(case).during(format!("{}", case.place))?;
             let again = case.retry.as_ref().is_some_and(|text| {
                 let output = [&raw.stdout[..], &raw.stderr].concat();
                 String::from_utf8_lossy(&output).contains(text) && start.elapsed() < PATIENCE
@@ -103,7 +104,7 @@ impl Runner {
                 Some(id) => drop(self.captured.insert(name.clone(), id)),
                 None => {
                     let stderr = String::from_utf8_lossy(&raw.stderr);
-                    return Err(format!("{}: no id to capture: {stderr}", case.place));
+                    return fail(format!("{}: no id to capture: {stderr}", case.place));
                 }
             }
         }
@@ -128,13 +129,12 @@ impl Runner {
         Ok(Transcript { stdout, stderr, code })
     }
 
-    fn once(&self, case: &Case) -> Result<Raw, String> {
+    fn once(&self, case: &Case) -> Outcome<Raw> {
         let started = match self.streams {
             Streams::Pipes => self.start_with_pipes(case),
             Streams::Terminal => self.start_on_terminal(case),
         };
-        let (mut child, stdout, stderr) =
-            started.map_err(|error| format!("start {}: {error}", self.program.display()))?;
+        let (mut child, stdout, stderr) = started.during(format!("start {}", self.program.display()))?;
         let stdout = self.read(&mut child, stdout, case)?;
         let code = wait(&mut child)?;
         Ok(Raw { stdout, stderr: stderr.iter().flatten().collect(), code })
@@ -174,7 +174,7 @@ impl Runner {
     }
 
     /// Collects stdout until it closes. Stops the program if the case has an end condition.
-    fn read(&self, child: &mut Child, stdout: Receiver<Vec<u8>>, case: &Case) -> Result<Vec<u8>, String> {
+    fn read(&self, child: &mut Child, stdout: Receiver<Vec<u8>>, case: &Case) -> Outcome<Vec<u8>> {
         let start = Instant::now();
         let (end, timeout) = (case.end.as_ref(), if case.slow { SLOW_TIMEOUT } else { TIMEOUT });
         let mut out = Vec::new();
@@ -187,8 +187,8 @@ impl Runner {
                 }
             }
             match end.method {
-                Method::Killed => child.kill().map_err(|error| error.to_string())?,
-                Method::Interrupted => send(child, Signal::INT)?,
+                Method::Killed => child.kill()?,
+                Method::Interrupted => send(child, Signal::INT).during("interrupt")?,
                 // Dropping the receiver closes the pipe after the program's next write.
                 Method::Unread => return Ok(out),
             }
@@ -202,7 +202,7 @@ impl Runner {
         Ok(out)
     }
 
-    fn has_triggered(&self, trigger: &Trigger, out: &[u8]) -> Result<bool, String> {
+    fn has_triggered(&self, trigger: &Trigger, out: &[u8]) -> Outcome<bool> {
         let lines = |text: &[u8]| text.iter().filter(|&&byte| byte == b'\n').count();
         match trigger {
             Trigger::Lines(count) => Ok(lines(out) >= *count),
@@ -290,16 +290,16 @@ pub fn read_in_background(source: Option<impl Read + Send + 'static>) -> Receive
 }
 
 /// Waits for the exit code. As in shells, death by a signal gives 128 plus the signal number.
-pub fn wait(child: &mut Child) -> Result<i32, String> {
+pub fn wait(child: &mut Child) -> Outcome<i32> {
     let start = Instant::now();
     loop {
-        if let Some(status) = child.try_wait().map_err(|error| error.to_string())? {
+        if let Some(status) = child.try_wait()? {
             return Ok(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)));
         }
         if start.elapsed() > TIMEOUT {
-            child.kill().map_err(|error| error.to_string())?;
-            child.wait().map_err(|error| error.to_string())?;
-            return Err(format!("does not end within {TIMEOUT:?}"));
+            child.kill()?;
+            child.wait()?;
+            return fail(format!("does not end within {TIMEOUT:?}"));
         }
         std::thread::sleep(POLL / 10);
     }

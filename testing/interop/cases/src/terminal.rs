@@ -5,12 +5,13 @@
 use std::path::Path;
 use std::process::Command;
 
+use support::failure::{During, Outcome, fail};
+use support::member::Url;
 use tempfile::TempDir;
 
 use crate::case::{Case, Step};
-use crate::cluster::Cluster;
+use crate::cluster::{free_urls, plan};
 use crate::etcdctl::Pass;
-use crate::member::Ports;
 use crate::run::{Runner, Streams};
 use crate::transcript::{Run, Tally, Transcript, compare};
 use crate::{Options, cases, etcdutl, invocations};
@@ -18,21 +19,19 @@ use crate::{Options, cases, etcdutl, invocations};
 /// Saved by the cases of etcdctl, and read by those of etcdutl.
 const SNAPSHOT: &str = "snapshot.db";
 
-pub fn run(options: &Options) -> Result<Tally, String> {
+pub fn run(options: &Options) -> Outcome<Tally> {
     let ours = &options.ours;
-    let (ports, dead) = Ports::free(2)?;
+    let (urls, dead) = (free_urls(2)?, Url::free()?);
     let mut snapshot = Vec::new();
     let mut total = compare_streams(options, "etcdctl", &ours.etcdctl, |steps, streams, folder| {
-        let mut cluster = Cluster::new(&ours.etcd, &ours.etcdctl, &ports, folder.path());
-        let mut pass = Pass::start(&mut cluster, ours, 1, dead, folder)?;
+        let mut pass = Pass::start(plan(ours, ours, &urls, folder.path())?, ours, 1, dead, folder)?;
         pass.runner.streams = streams;
         let transcripts = pass.run(steps)?;
-        snapshot =
-            std::fs::read(folder.path().join(SNAPSHOT)).map_err(|error| format!("{SNAPSHOT}: {error}"))?;
+        snapshot = std::fs::read(folder.path().join(SNAPSHOT)).during(format!("{SNAPSHOT}"))?;
         Ok(transcripts)
     })?;
     total += compare_streams(options, "etcdutl", &ours.etcdutl, |steps, streams, folder| {
-        std::fs::write(folder.path().join(SNAPSHOT), &snapshot).map_err(|error| error.to_string())?;
+        std::fs::write(folder.path().join(SNAPSHOT), &snapshot)?;
         let mut runner = Runner::new(&ours.etcdutl, folder.path(), etcdutl::logs);
         runner.streams = streams;
         invocations(steps).into_iter().map(|case| runner.run(case)).collect()
@@ -44,19 +43,18 @@ fn compare_streams(
     options: &Options,
     tool: &str,
     program: &Path,
-    mut pass: impl FnMut(&[Step], Streams, &TempDir) -> Result<Vec<Transcript>, String>,
-) -> Result<Tally, String> {
+    mut pass: impl FnMut(&[Step], Streams, &TempDir) -> Outcome<Vec<Transcript>>,
+) -> Outcome<Tally> {
     let steps = cases(&format!("terminal/{tool}"))?;
-    let mut run = |title: &str, streams| -> Result<Run, String> {
-        let folder = TempDir::new().map_err(|error| error.to_string())?;
-        let transcripts =
-            pass(&steps, streams, &folder).map_err(|error| format!("{tool} {title}: {error}"))?;
+    let mut run = |title: &str, streams| -> Outcome<Run> {
+        let folder = TempDir::new()?;
+        let transcripts = pass(&steps, streams, &folder).during(format!("{tool} {title}"))?;
         Ok(Run { title: title.to_owned(), transcripts })
     };
     let (cases, piped) = (invocations(&steps), run("with pipes", Streams::Pipes)?);
     for command in commands(program, Vec::new())? {
         if !cases.iter().zip(&piped.transcripts).any(|(case, result)| covers(case, result, &command)) {
-            return Err(format!("no case runs `{tool} {}` successfully", command.join(" ")));
+            return fail(format!("no case runs `{tool} {}` successfully", command.join(" ")));
         }
     }
     Ok(compare(
@@ -76,9 +74,8 @@ fn covers(case: &Case, result: &Transcript, command: &[String]) -> bool {
 }
 
 /// Returns all commands at or below `path` that have no subcommands.
-fn commands(program: &Path, path: Vec<String>) -> Result<Vec<Vec<String>>, String> {
-    let output =
-        Command::new(program).args(&path).arg("--help").output().map_err(|error| error.to_string())?;
+fn commands(program: &Path, path: Vec<String>) -> Outcome<Vec<Vec<String>>> {
+    let output = Command::new(program).args(&path).arg("--help").output()?;
     let help = String::from_utf8_lossy(&output.stdout);
     if !path.is_empty() && !help.contains(&format!("{} [command]\n", path.join(" "))) {
         return Ok(vec![path]);
@@ -90,5 +87,5 @@ fn commands(program: &Path, path: Vec<String>) -> Result<Vec<Vec<String>>, Strin
     for name in lists.flat_map(|(_, list)| list.lines()).filter_map(|line| line.split_whitespace().next()) {
         found.extend(commands(program, [&path[..], &[name.to_owned()]].concat())?);
     }
-    if found.is_empty() { Err(format!("no commands found in this help:\n{help}")) } else { Ok(found) }
+    if found.is_empty() { fail(format!("no commands found in this help:\n{help}")) } else { Ok(found) }
 }

@@ -12,13 +12,19 @@ use tempfile::TempDir;
 use crate::generate::Generator;
 use crate::options::Options;
 use crate::rpc::Rpc;
-use crate::server::{Server, Stop};
+use crate::server;
 use crate::wire::Wire;
 
 /// Writes per server start.
 const WRITES: usize = 200;
 
 const OLDEST: &str = "etcd 3.5";
+
+#[derive(Debug, Clone, Copy)]
+enum Stop {
+    Term,
+    Kill,
+}
 
 struct Owner<'a> {
     name: &'static str,
@@ -54,24 +60,24 @@ async fn log_alone(seed: u64, from: &Owner<'_>, to: &Owner<'_>) -> Result<(), St
     // Start twice, because each start logs the member's attributes again.
     for _start in 0..2 {
         // These limits keep etcd from committing to the database file.
-        let server = Server::start(
+        let mut server = server::start(
             from.etcd,
             folder.path(),
             &["--backend-batch-interval=24h", "--backend-batch-limit=1000000"],
         )?;
-        let wire = Wire::connect(server.port).await?;
+        let wire = Wire::connect(server.client_url.port()).await?;
         for _ in 0..WRITES {
             let answer = generator.next_key_write().send(&wire).await;
-            let answer = answer.map_err(|error| format!("{place}: {error}; {}", server.log_tail()))?;
+            let answer = answer.map_err(|error| server.failure(format!("{place}: {error}")))?;
             generator.revision = generator.revision.max(Rpc::revision(&answer).unwrap_or(0));
         }
         // HashKV would commit to the database file.
         let rpcs = state_requests(&generator).into_iter().filter(|rpc| !rpc.shown.contains("HashKV"));
         left = answers(rpcs.collect(), &wire).await?;
-        server.stop(Stop::Kill)?;
+        server.kill();
     }
-    let server = Server::start(to.etcd, folder.path(), &[]).map_err(|error| format!("{place}: {error}"))?;
-    let wire = Wire::connect(server.port).await?;
+    let server = server::start(to.etcd, folder.path(), &[]).map_err(|error| format!("{place}: {error}"))?;
+    let wire = Wire::connect(server.client_url.port()).await?;
     for (rpc, before) in &left {
         let now = masked_response(rpc, &wire).await?;
         if *before != now {
@@ -91,9 +97,9 @@ async fn hand_over(seed: u64, owners: &[&Owner<'_>], stop: Stop) -> Result<(), S
     for (turn, owner) in owners.iter().enumerate() {
         let place = format!("turn {turn} ({}) of {}", owner.name, names(owners, stop));
         // A low count forces snapshots and log compaction.
-        let server = Server::start_keeping_alarms(owner.etcd, folder.path(), &["--snapshot-count=150"]);
-        let server = server.map_err(|error| format!("{place}: {error}"))?;
-        let wire = Wire::connect(server.port).await?;
+        let server = server::start_keeping_alarms(owner.etcd, folder.path(), &["--snapshot-count=150"]);
+        let mut server = server.map_err(|error| format!("{place}: {error}"))?;
+        let wire = Wire::connect(server.client_url.port()).await?;
         if let Some(left) = &left {
             for (rpc, before) in left {
                 let now = masked_response(rpc, &wire).await?;
@@ -104,7 +110,10 @@ async fn hand_over(seed: u64, owners: &[&Owner<'_>], stop: Stop) -> Result<(), S
         }
         work(&wire, &mut generator).await.map_err(|error| format!("{place}: {error}"))?;
         left = Some(state(&wire, &generator).await.map_err(|error| format!("{place}: {error}"))?);
-        server.stop(stop).map_err(|error| format!("{place}: {error}"))?;
+        match stop {
+            Stop::Term => server.terminate().map(drop).map_err(|error| format!("{place}: {error}"))?,
+            Stop::Kill => server.kill(),
+        }
     }
     println!("  {}: equal", names(owners, stop));
     Ok(())
@@ -193,8 +202,8 @@ fn without_number(shown: &str, name: &str) -> String {
 async fn snapshot(options: &Options, from: &Owner<'_>, to: &Owner<'_>) -> Result<(), String> {
     let folder = TempDir::new().map_err(|error| error.to_string())?;
     let mut generator = generator_for(options.seed, &[from, to]);
-    let server = Server::start_keeping_alarms(from.etcd, &folder.path().join("from"), &[])?;
-    let wire = Wire::connect(server.port).await?;
+    let mut server = server::start_keeping_alarms(from.etcd, &folder.path().join("from"), &[])?;
+    let wire = Wire::connect(server.client_url.port()).await?;
     work(&wire, &mut generator).await?;
     let file = folder.path().join("snapshot.db");
     std::fs::write(&file, snapshot_bytes(&wire).await?).map_err(|error| error.to_string())?;
@@ -211,7 +220,7 @@ async fn snapshot(options: &Options, from: &Owner<'_>, to: &Owner<'_>) -> Result
     for rpc in &rpcs {
         before.push(data_of(&masked_response(rpc, &wire).await?));
     }
-    server.stop(Stop::Term)?;
+    server.terminate()?;
     let restored = folder.path().join("to").join("data");
     let (file, restored_text) = (file.display().to_string(), restored.display().to_string());
     let tool = from.etcd.with_file_name("etcdutl");
@@ -234,8 +243,8 @@ async fn snapshot(options: &Options, from: &Owner<'_>, to: &Owner<'_>) -> Result
             "http://127.0.0.1:23800",
         ],
     )?;
-    let server = Server::start_keeping_alarms(to.etcd, &folder.path().join("to"), &[])?;
-    let wire = Wire::connect(server.port).await?;
+    let server = server::start_keeping_alarms(to.etcd, &folder.path().join("to"), &[])?;
+    let wire = Wire::connect(server.client_url.port()).await?;
     for (rpc, before) in rpcs.iter().zip(before) {
         let now = data_of(&masked_response(rpc, &wire).await?);
         if before != now {

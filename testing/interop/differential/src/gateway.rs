@@ -1,4 +1,6 @@
 //! Compares the JSON gateways: statuses, headers and bodies.
+//!
+//! Requests are written by hand, because the shared HTTP client sends a head and its body in separate writes.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -174,7 +176,8 @@ pub async fn run(options: &Options) -> Result<(), String> {
             exchange_over_websocket(port, path, protocol, requests, *answers)
                 .map_err(|error| format!("{path} {requests:?}: {error}"))
         };
-        let (theirs, ours) = (exchange(pair.their_server.port)?, exchange(pair.our_server.port)?);
+        let (theirs, ours) =
+            (exchange(pair.their_server.client_url.port())?, exchange(pair.our_server.client_url.port())?);
         pair.asked += 1;
         if theirs != ours {
             pair.note(format!("WebSocket {path} {requests:?}\n  etcd: {theirs:?}\n  ours: {ours:?}"));
@@ -243,7 +246,8 @@ fn compare(
             .map(view)
             .map_err(|error| format!("{path} {request} at port {port}: {error}"))
     };
-    let (theirs, ours) = (page(pair.their_server.port)?, page(pair.our_server.port)?);
+    let (theirs, ours) =
+        (page(pair.their_server.client_url.port())?, page(pair.our_server.client_url.port())?);
     pair.asked += 1;
     if theirs != ours {
         pair.note(format!("{path} {request}\n  etcd: {theirs:?}\n  ours: {ours:?}"));

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
+use support::random::Rng;
 
-use crate::random::Random;
 use crate::rpc::Rpc;
 
 const KEYS: &[&[u8]] = &[
@@ -32,7 +32,7 @@ const TXN_DEPTH: u32 = 3;
 
 /// Tracks the store's revisions, so that requests can refer to relevant ones.
 pub struct Generator {
-    pub random: Random,
+    pub random: Rng,
     pub revision: i64,
     pub compacted: i64,
     /// Avoids transactions that can fail after a write, on which etcd 3.5 panics. Their puts use no lease or
@@ -42,7 +42,7 @@ pub struct Generator {
 
 impl Generator {
     pub fn new(seed: u64) -> Generator {
-        Generator { random: Random::new(seed), revision: 1, compacted: 0, gentle: false }
+        Generator { random: Rng::new(seed), revision: 1, compacted: 0, gentle: false }
     }
 
     /// Returns the next requests, usually one.
@@ -95,7 +95,7 @@ impl Generator {
     }
 
     fn below_i64(&mut self, end: i64) -> i64 {
-        i64::try_from(self.random.below(u64::try_from(end).unwrap_or(1))).unwrap_or(0)
+        i64::try_from(self.random.below(u64::try_from(end).unwrap_or(1).max(1))).unwrap_or(0)
     }
 
     pub fn key(&mut self) -> Bytes {
@@ -128,7 +128,7 @@ impl Generator {
     }
 
     fn lease_id(&mut self) -> i64 {
-        if self.random.one_in(12) { *self.random.pick(EDGES) } else { *self.random.pick(LEASES) }
+        if self.random.one_in(12) { self.random.pick(EDGES) } else { self.random.pick(LEASES) }
     }
 
     /// Returns a current, past, compacted, future or invalid revision.
@@ -138,7 +138,7 @@ impl Generator {
             4..9 => self.compacted + self.below_i64(self.revision - self.compacted + 1),
             9 => self.below_i64(self.revision + 3),
             10 => self.revision + self.below_i64(3),
-            _ => *self.random.pick(EDGES),
+            _ => self.random.pick(EDGES),
         }
     }
 
@@ -180,7 +180,7 @@ impl Generator {
             limit: match self.random.below(10) {
                 0..5 => 0,
                 5..9 => self.below_i64(6),
-                _ => *self.random.pick(EDGES),
+                _ => self.random.pick(EDGES),
             },
             revision: self.near_revision(),
             sort_order: self.enumeration(3),
@@ -255,7 +255,7 @@ impl Generator {
         let number = |generator: &mut Generator| match generator.random.below(3) {
             0 => generator.near_revision(),
             1 => generator.below_i64(4),
-            _ => *generator.random.pick(EDGES),
+            _ => generator.random.pick(EDGES),
         };
         let union = if self.random.one_in(8) { self.below_i64(6) } else { i64::from(target) };
         let target_union = match union {
@@ -289,7 +289,7 @@ impl Generator {
             // With id 0, each server would choose a different id.
             0..6 if id != 0 => {
                 let edge = self.random.one_in(8);
-                let ttl = *self.random.pick(if edge {
+                let ttl = self.random.pick(if edge {
                     &[0, -1, 1, i64::MIN, i64::MAX, 9_000_000_000, 9_000_000_001][..]
                 } else {
                     &[1000, 5000, 100_000][..]
@@ -309,9 +309,9 @@ impl Generator {
 
     fn alarm(&mut self) -> Vec<Rpc> {
         // An unknown action crashes etcd. Ours ignores unknown actions and alarm types.
-        let action = *self.random.pick(&[0, 1, 1, 2]);
-        let alarm = *self.random.pick(&[0, 1, 1, 2]);
-        let member_id = *self.random.pick(&[0, 1, u64::MAX]);
+        let action = self.random.pick(&[0, 1, 1, 2]);
+        let alarm = self.random.pick(&[0, 1, 1, 2]);
+        let member_id = self.random.pick(&[0, 1, u64::MAX]);
         let raise = Rpc::alarm(&pb::AlarmRequest { action, member_id, alarm });
         let list = pb::AlarmRequest { action: 0, member_id: 0, alarm: 0 };
         let blocked = Rpc::put(&self.put());

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::mvccpb;
+use support::random::Rng;
 use tempfile::TempDir;
 use tokio::task::LocalSet;
 
@@ -23,9 +24,8 @@ use pb::request_op::Request;
 use pb::watch_request::RequestUnion;
 
 use crate::options::Options;
-use crate::random::Random;
 use crate::rpc::Rpc;
-use crate::server::{Server, Stop};
+use crate::server;
 use crate::wire::{CallOptions, Wire};
 
 const WRITERS: u64 = 6;
@@ -60,28 +60,34 @@ pub async fn run(options: &Options) -> Result<(), String> {
 
 async fn run_rounds(options: &Options) -> Result<(), String> {
     let folder = TempDir::new().map_err(|error| error.to_string())?;
-    let mut random = Random::new(options.seed);
+    let mut random = Rng::new(options.seed);
     let ledger = Shared::default();
     // Take frequent snapshots. There is no flag for smaller WAL segments.
     let flags = ["--snapshot-count=700", "--snapshot-catchup-entries=100"];
     for round in 0..options.rounds {
-        let server = Server::start(&options.ours, folder.path(), &flags);
-        let server = server.map_err(|error| format!("round {round}: {error}"))?;
-        check(server.port, &ledger).await.map_err(|error| format!("round {round}: {error}"))?;
+        let server = server::start(&options.ours, folder.path(), &flags);
+        let mut server = server.map_err(|error| format!("round {round}: {error}"))?;
+        check(server.client_url.port(), &ledger).await.map_err(|error| format!("round {round}: {error}"))?;
         let mut tasks = Vec::new();
         for writer in 0..WRITERS {
-            let random = Random::new(random.next());
-            tasks.push(tokio::task::spawn_local(write(server.port, round, writer, random, ledger.clone())));
+            let random = Rng::new(random.draw());
+            tasks.push(tokio::task::spawn_local(write(
+                server.client_url.port(),
+                round,
+                writer,
+                random,
+                ledger.clone(),
+            )));
         }
-        tasks.push(tokio::task::spawn_local(watch(server.port, None, ledger.clone())));
+        tasks.push(tokio::task::spawn_local(watch(server.client_url.port(), None, ledger.clone())));
         tokio::time::sleep(Duration::from_millis(20 + random.below(ROUND_MILLIS))).await;
-        server.stop(Stop::Kill)?;
+        server.kill();
         for task in tasks {
             task.await.map_err(|error| error.to_string())?;
         }
     }
-    let server = Server::start(&options.ours, folder.path(), &flags)?;
-    check(server.port, &ledger).await?;
+    let server = server::start(&options.ours, folder.path(), &flags)?;
+    check(server.client_url.port(), &ledger).await?;
     let ledger = ledger.borrow();
     let (acknowledged, seen) = (ledger.acknowledged.len(), ledger.seen.len());
     println!("kills: {} rounds, {acknowledged} acknowledged revisions, {seen} seen", options.rounds);
@@ -92,7 +98,7 @@ async fn run_rounds(options: &Options) -> Result<(), String> {
 }
 
 /// Writes until the connection breaks.
-async fn write(port: u16, round: usize, writer: u64, mut random: Random, ledger: Shared) {
+async fn write(port: u16, round: usize, writer: u64, mut random: Rng, ledger: Shared) {
     let Ok(wire) = Wire::connect(port).await else { return };
     for count in 0.. {
         let name = format!("{round}/{writer}/{count}");
@@ -102,7 +108,7 @@ async fn write(port: u16, round: usize, writer: u64, mut random: Random, ledger:
     }
 }
 
-async fn write_one(wire: &Wire, name: &str, writer: u64, random: &mut Random, ledger: &Shared) -> Option<()> {
+async fn write_one(wire: &Wire, name: &str, writer: u64, random: &mut Rng, ledger: &Shared) -> Option<()> {
     // Each writer has its own keys, so the response to a delete determines its effect.
     let key = Bytes::from(format!("w{writer}/{}", random.below(KEYS)));
     let value = Bytes::from(name.to_owned());

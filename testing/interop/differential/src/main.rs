@@ -12,7 +12,6 @@ mod kills;
 mod odd_input;
 mod options;
 mod pair;
-mod random;
 mod requests;
 mod rpc;
 mod server;

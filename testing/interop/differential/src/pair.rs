@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 
+use support::member::Member;
 use tempfile::TempDir;
 
 use crate::options::Options;
 use crate::rpc::Rpc;
-use crate::server::Server;
+use crate::server;
 use crate::wire::{Answer, Wire};
 
 /// The number of preceding requests printed with the first difference.
@@ -17,12 +18,12 @@ const DIFFERENCES_MAX: usize = 25;
 pub struct Pair {
     pub theirs: Wire,
     pub ours: Wire,
-    pub their_server: Server,
-    pub our_server: Server,
+    pub their_server: Member,
+    pub our_server: Member,
     pub asked: usize,
     pub differences: Vec<String>,
     before: VecDeque<String>,
-    _proxy: Option<Server>,
+    _proxy: Option<Member>,
     _folders: [TempDir; 2],
 }
 
@@ -30,13 +31,13 @@ impl Pair {
     pub async fn start(options: &Options, more: &[&str]) -> Result<Pair, String> {
         let folder = || TempDir::new().map_err(|error| error.to_string());
         let folders = [folder()?, folder()?];
-        let their_server = Server::start(&options.etcd(), folders[0].path(), more)?;
-        let our_server = Server::start(&options.ours, folders[1].path(), more)?;
-        let start_proxy = || Server::start_proxy(&options.ours, folders[1].path(), our_server.port);
+        let their_server = server::start(&options.etcd(), folders[0].path(), more)?;
+        let our_server = server::start(&options.ours, folders[1].path(), more)?;
+        let start_proxy = || server::start_proxy(&our_server);
         let proxy = options.by_proxy.then(start_proxy).transpose()?;
         Ok(Pair {
-            theirs: Wire::connect(their_server.port).await?,
-            ours: Wire::connect(proxy.as_ref().map_or(our_server.port, |proxy| proxy.port)).await?,
+            theirs: Wire::connect(their_server.client_url.port()).await?,
+            ours: Wire::connect(proxy.as_ref().unwrap_or(&our_server).client_url.port()).await?,
             their_server,
             our_server,
             asked: 0,
@@ -50,10 +51,10 @@ impl Pair {
     /// Sends a request to both servers, records any difference, and returns etcd's response.
     pub async fn compare(&mut self, rpc: &Rpc) -> Result<Answer, String> {
         let theirs = rpc.send(&self.theirs).await.map_err(|error| {
-            format!("etcd: {error}; before:\n{}\n{}", self.context(), self.their_server.log_tail())
+            self.their_server.failure(format!("etcd: {error}; before:\n{}", self.context()))
         })?;
         let ours = rpc.send(&self.ours).await.map_err(|error| {
-            format!("ours: {error}; before:\n{}\n{}", self.context(), self.our_server.log_tail())
+            self.our_server.failure(format!("ours: {error}; before:\n{}", self.context()))
         })?;
         self.asked += 1;
         if let Some(difference) = rpc.difference(&theirs, &ours) {

@@ -1,113 +1,57 @@
-//! Runs one etcd on free loopback ports. All servers advertise the same URLs, so they get the same ids.
+//! Starts lone members. All advertise the same URLs, so they get the same ids.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::time::Duration;
 
-use support::log::Capture;
-use support::ports;
-use support::process::{Process, Signal};
-use support::wait::Wait;
+use support::failure::Outcome;
+use support::http::Client;
+use support::member::{Member, Programs, Url};
 
-const START: Wait = Wait::up_to(Duration::from_secs(60)).every(Duration::from_millis(30));
-const STOP: Wait = Wait::up_to(Duration::from_secs(30)).every(Duration::from_millis(5));
-
-pub struct Server {
-    process: Process,
-    pub port: u16,
+/// Starts a member on new or existing data in `folder/data`, and waits until it is healthy.
+pub fn start(etcd: &Path, folder: &Path, flags: &[&str]) -> Outcome<Member> {
+    serve(plan(etcd, folder)?, flags)
 }
 
-/// How to stop a server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stop {
-    /// SIGTERM, for a graceful shutdown.
-    Term,
-    /// SIGKILL.
-    Kill,
+/// Works like [`start`], but Kelson keeps the alarms of unknown members, as etcd does.
+pub fn start_keeping_alarms(etcd: &Path, folder: &Path, flags: &[&str]) -> Outcome<Member> {
+    let mut member = plan(etcd, folder)?;
+    member.variable("ETCD_MAINTENANCE", "etcd");
+    serve(member, flags)
 }
 
-impl Server {
-    /// Starts a member on new or existing data in `folder`, and waits until it is healthy.
-    pub fn start(etcd: &Path, folder: &Path, more: &[&str]) -> Result<Server, String> {
-        Server::start_command(Command::new(etcd), folder, more)
-    }
-
-    /// Works like [`Server::start`], but Kelson keeps the alarms of unknown members, as etcd does.
-    pub fn start_keeping_alarms(etcd: &Path, folder: &Path, more: &[&str]) -> Result<Server, String> {
-        let mut command = Command::new(etcd);
-        command.env("ETCD_MAINTENANCE", "etcd");
-        Server::start_command(command, folder, more)
-    }
-
-    fn start_command(mut command: Command, folder: &Path, more: &[&str]) -> Result<Server, String> {
-        std::fs::create_dir_all(folder).map_err(|error| error.to_string())?;
-        let log = folder.join("log");
-        let [port, peer_port] = ports::free_array().map_err(|error| error.to_string())?;
-        command
-            .args(["--name", "m0", "--log-level", "warn", "--data-dir"])
-            .arg(folder.join("data"))
-            .arg(format!("--listen-client-urls=http://127.0.0.1:{port}"))
-            .arg("--advertise-client-urls=http://127.0.0.1:23790")
-            .arg(format!("--listen-peer-urls=http://127.0.0.1:{peer_port}"))
-            .arg("--initial-advertise-peer-urls=http://127.0.0.1:23800")
-            .args(["--initial-cluster", "m0=http://127.0.0.1:23800", "--initial-cluster-token", "interop"])
-            .args(more);
-        Server::spawn(command, port, log)
-    }
-
-    /// Starts `etcd grpc-proxy` in front of the port `member`. Only the member enforces size limits.
-    pub fn start_proxy(etcd: &Path, folder: &Path, member: u16) -> Result<Server, String> {
-        let [port] = ports::free_array().map_err(|error| error.to_string())?;
-        let mut command = Command::new(etcd);
-        command
-            .args(["grpc-proxy", "start", "--advertise-client-url=", "--max-send-bytes=100000000"])
-            .arg(format!("--listen-addr=127.0.0.1:{port}"))
-            .arg(format!("--endpoints=127.0.0.1:{member}"));
-        Server::spawn(command, port, folder.join("proxy-log"))
-    }
-
-    /// Runs `command` and waits until it reports good health on `port`.
-    pub fn spawn(mut command: Command, port: u16, log: PathBuf) -> Result<Server, String> {
-        let mut server = Server::launch(&mut command, port, log)?;
-        server.process.wait_until("healthy", START, |_| {
-            get(port, "/health?exclude=NOSPACE").is_ok_and(|page| page.contains("\"health\":\"true\""))
-        })?;
-        Ok(server)
-    }
-
-    /// Runs `command` without waiting for it to serve.
-    pub fn launch(command: &mut Command, port: u16, log: PathBuf) -> Result<Server, String> {
-        let program = command.get_program().to_owned();
-        Ok(Server { process: Process::start(program.display(), command, &log, Capture::Stderr)?, port })
-    }
-
-    pub fn log_tail(&self) -> String {
-        self.process.log.tail(30)
-    }
-
-    pub fn stop(mut self, stop: Stop) -> Result<(), String> {
-        self.process.signal(match stop {
-            Stop::Term => Signal::TERM,
-            Stop::Kill => Signal::KILL,
-        })?;
-        self.process.wait_for_exit(STOP)?;
-        Ok(())
-    }
+/// Starts `etcd grpc-proxy` in front of `member`. Only the member enforces size limits.
+pub fn start_proxy(member: &Member) -> Outcome<Member> {
+    let mut proxy = Member::new("proxy", &member.programs, &member.dir)?;
+    let mut command = proxy.command_without_flags();
+    command.args(["grpc-proxy", "start", "--advertise-client-url=", "--max-send-bytes=100000000"]);
+    command.arg(format!("--listen-addr={}", proxy.client_url.address));
+    proxy.start_with(command.arg(format!("--endpoints={}", member.client_url.address)))?;
+    proxy.wait_until("healthy", |proxy| is_healthy(proxy.client_url))?;
+    Ok(proxy)
 }
 
-/// Returns the raw response, including the status line and headers.
-pub fn get(port: u16, path: &str) -> std::io::Result<String> {
-    fetch(port, "GET", path)
+pub fn is_healthy(url: Url) -> bool {
+    let page =
+        Client::new(Duration::from_secs(10)).send("GET", format!("{url}/health?exclude=NOSPACE"), &[], b"");
+    page.is_ok_and(|page| page.json()["health"] == "true")
 }
 
-pub fn fetch(port: u16, method: &str, path: &str) -> std::io::Result<String> {
-    // HTTP/1.0 avoids a chunked response.
-    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(Duration::from_secs(10)))?;
-    write!(stream, "{method} {path} HTTP/1.0\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n")?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer)?;
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+fn plan(etcd: &Path, folder: &Path) -> Outcome<Member> {
+    let programs =
+        Programs { etcd: std::path::absolute(etcd)?, ..Programs::in_folder(etcd.with_file_name("")) };
+    let mut member = Member::new("m0", &programs, folder)?;
+    member.data_dir = folder.join("data");
+    member.initial_cluster = Some("m0=http://127.0.0.1:23800".to_owned());
+    member.flag("--advertise-client-urls=http://127.0.0.1:23790").flag("--log-level=warn");
+    member
+        .flag("--initial-advertise-peer-urls=http://127.0.0.1:23800")
+        .flag("--initial-cluster-token=interop");
+    Ok(member)
+}
+
+fn serve(mut member: Member, flags: &[&str]) -> Outcome<Member> {
+    member.flags.extend(flags.iter().map(ToString::to_string));
+    member.start()?;
+    member.wait_until("healthy", |member| is_healthy(member.client_url))?;
+    Ok(member)
 }

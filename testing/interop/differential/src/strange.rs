@@ -7,11 +7,11 @@ use std::io::{Read, Write};
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 use proto::etcdserverpb as pb;
+use support::member::Member;
 
 use crate::options::Options;
 use crate::pair::Pair;
 use crate::rpc::Rpc;
-use crate::server::fetch;
 use crate::wire::{Answer, CallOptions, frame};
 
 const PUT: &str = "/etcdserverpb.KV/Put";
@@ -42,8 +42,8 @@ pub async fn run(options: &Options) -> Result<(), String> {
     bodies(&mut pair).await?;
     pair.compare(&Rpc::range(&pb::RangeRequest { key: "k".into(), ..Default::default() })).await?;
     for (method, path) in PAGES {
-        let theirs = page(&fetch(pair.their_server.port, method, path).map_err(|error| error.to_string())?);
-        let ours = page(&fetch(pair.our_server.port, method, path).map_err(|error| error.to_string())?);
+        let theirs = page(&pair.their_server, method, path)?;
+        let ours = page(&pair.our_server, method, path)?;
         pair.asked += 1;
         if theirs != ours {
             pair.note(format!("{method} {path}\n  etcd: {theirs:?}\n  ours: {ours:?}"));
@@ -56,25 +56,25 @@ pub async fn run(options: &Options) -> Result<(), String> {
 /// Metrics that we do not have: docs/compat.md.
 const ABSENT: &[&str] = &["go_", "promhttp_", "process_network_", "etcd_debugging_store_"];
 
-/// Returns the status line and the sorted body lines. etcd lists its checks in the random order of a Go map.
-fn page(answer: &str) -> (String, Vec<String>) {
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((answer, ""));
-    let mut lines: Vec<String> = body.split('\n').map(str::to_owned).collect();
+/// Returns the status and the sorted body lines. etcd lists its checks in the random order of a Go map.
+fn page(server: &Member, method: &str, path: &str) -> Result<(u16, Vec<String>), String> {
+    let response = server.http(method, path, "")?;
+    let mut lines: Vec<String> = response.text().split('\n').map(str::to_owned).collect();
     // Only Kelson lists conditions.
     lines.retain(|line| !line.starts_with("[!]"));
     lines.sort();
-    (head.lines().next().unwrap_or_default().to_owned(), lines)
+    Ok((response.status, lines))
 }
 
 /// Checks that ours has all of etcd's metrics, by name and type.
 fn metrics(pair: &mut Pair) -> Result<(), String> {
-    let names = |port| -> Result<BTreeSet<String>, String> {
-        let page = fetch(port, "GET", "/metrics").map_err(|error| error.to_string())?;
+    let names = |server: &Member| -> Result<BTreeSet<String>, String> {
+        let page = server.http("GET", "/metrics", "")?.text();
         let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         let ours_too = |name: &&str| !ABSENT.iter().any(|absent| name.starts_with(absent));
         Ok(types.filter(ours_too).map(str::to_owned).collect())
     };
-    let (theirs, ours) = (names(pair.their_server.port)?, names(pair.our_server.port)?);
+    let (theirs, ours) = (names(&pair.their_server)?, names(&pair.our_server)?);
     pair.asked += 1;
     let missing: Vec<&String> = theirs.difference(&ours).collect();
     if !missing.is_empty() {

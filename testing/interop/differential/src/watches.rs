@@ -118,7 +118,7 @@ async fn one_stream(pair: &mut Pair, generator: &mut Generator) -> Result<(), St
             2 if !from_theirs.compacted.is_empty() => Vec::new(),
             2 => vec![RequestUnion::ProgressRequest(pb::WatchProgressRequest {})],
             _ => (0..6)
-                .map(|_| *generator.random.pick(&[0, 1, 2, 3, 4, 41, 45, 77, -1]))
+                .map(|_| generator.random.pick(&[0, 1, 2, 3, 4, 41, 45, 77, -1]))
                 .filter(|id| !from_theirs.compacted.contains(id))
                 .map(|watch_id| RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }))
                 .collect(),
@@ -161,7 +161,7 @@ fn create(generator: &mut Generator) -> RequestUnion {
         progress_notify: generator.random.one_in(3),
         filters,
         prev_kv: generator.random.one_in(3),
-        watch_id: *generator.random.pick(ids),
+        watch_id: generator.random.pick(ids),
         fragment: generator.random.one_in(3),
     })
 }

@@ -1,19 +1,17 @@
 //! The processes and files of one scenario.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use support::cluster;
 use support::failure::{During, Outcome, fail};
-use support::log::Capture;
-use support::member::MemberFlags;
-use support::ports;
-use support::process::{Process, Signal};
+use support::member::{Member, Programs};
+use support::process::output;
 use support::wait::Wait;
 use tempfile::TempDir;
 
-use crate::Programs;
+use crate::Builds;
 use crate::forms::{self, Start};
 use crate::scenarios::Scenario;
 
@@ -24,45 +22,38 @@ pub const KEY: &str = "before";
 pub const VALUE: &str = "written-by-etcd";
 
 pub struct Cluster<'a> {
-    pub programs: &'a Programs,
+    pub builds: &'a Builds,
     pub scenario: &'a Scenario,
     pub members: Vec<Member>,
+    /// For each member, the start that its settings files describe.
+    pub starts: Vec<Start>,
     /// Holds the certificates, and each member's settings, data and log. All programs run in it.
     pub dir: TempDir,
 }
 
-pub struct Member {
-    pub client_url: String,
-    pub start: Start,
-    flags: Vec<String>,
-    pub process: Option<Process>,
-}
-
 impl<'a> Cluster<'a> {
     /// Starts Go's etcd, and writes [`KEY`].
-    pub fn start(programs: &'a Programs, pki: &Path, scenario: &'a Scenario) -> Outcome<Cluster<'a>> {
-        let mut cluster = Cluster { programs, scenario, members: Vec::new(), dir: tempfile::tempdir()? };
+    pub fn start(builds: &'a Builds, pki: &Path, scenario: &'a Scenario) -> Outcome<Cluster<'a>> {
+        let mut cluster =
+            Cluster { builds, scenario, members: Vec::new(), starts: Vec::new(), dir: tempfile::tempdir()? };
         output(Command::new("cp").arg("-r").arg(pki).arg(cluster.path("pki")))?;
         let extra = scenario.flags.join(" ");
-        let urls = |side: &str| -> Outcome<Vec<String>> {
+        let scheme = |side: &str| {
             let has_tls =
                 ["cert-file", "auto-tls"].iter().any(|name| extra.contains(&format!("--{side}{name}")));
-            let scheme = if has_tls { "https" } else { "http" };
-            Ok(ports::free(scenario.members)?
-                .iter()
-                .map(|port| format!("{scheme}://127.0.0.1:{port}"))
-                .collect())
+            if has_tls { "https" } else { "http" }
         };
-        let (client_urls, peer_urls) = (urls("")?, urls("peer-")?);
-        let initial: Vec<String> =
-            peer_urls.iter().enumerate().map(|(n, url)| format!("m{n}={url}")).collect();
-        for (n, (client_url, peer_url)) in client_urls.into_iter().zip(&peer_urls).enumerate() {
-            let name = &format!("m{n}");
-            let data_dir = &Path::new(forms::DIR).join(name);
-            let mut flags =
-                MemberFlags { name, data_dir, client_url: &client_url, peer_url }.to_args().to_vec();
-            flags.push(format!("--initial-cluster={}", initial.join(",")));
-            cluster.members.push(Member { client_url, start: Start::default(), flags, process: None });
+        for n in 0..scenario.members {
+            let mut member = Member::new(&format!("m{n}"), &builds.ours, &cluster.path("settings"))?;
+            (member.dir, member.log_file) =
+                (cluster.dir.path().to_owned(), cluster.path(&format!("m{n}.log")));
+            member.data_dir = Path::new(forms::DIR).join(&member.name);
+            (member.client_url.scheme, member.peer_url.scheme) = (scheme(""), scheme("peer-"));
+            cluster.members.push(member);
+            cluster.starts.push(Start::default());
+        }
+        for n in 0..scenario.members {
+            cluster.members[n].initial_cluster = Some(cluster::initial(&cluster.members));
             cluster.add_flags(n, &extra)?;
             cluster.run_theirs(n)?;
         }
@@ -78,37 +69,34 @@ impl<'a> Cluster<'a> {
 
     /// Changes a member's files. The change takes effect at its next start.
     pub fn add_flags(&mut self, n: usize, flags: &str) -> Outcome {
-        let folder = self.path(&format!("settings-{n}"));
-        fs::create_dir_all(&folder)?;
-        let member = &mut self.members[n];
-        member.flags.extend(flags.split_whitespace().map(str::to_owned));
-        member.start = self.scenario.form.write(self.dir.path(), &folder, &member.flags)?;
+        self.members[n].flags.extend(flags.split_whitespace().map(str::to_owned));
+        let command = self.members[n].command();
+        let flags: Vec<String> = command.get_args().map(|flag| flag.display().to_string()).collect();
+        self.starts[n] =
+            self.scenario.form.write(self.dir.path(), &self.path(&format!("settings/m{n}")), &flags)?;
         Ok(())
     }
 
     pub fn run_theirs(&mut self, n: usize) -> Outcome {
-        self.run(n, &self.programs.peers.join(format!("etcd-{}/etcd", self.scenario.release)))
+        self.run(n, &self.builds.theirs(self.scenario.release))
     }
 
-    pub fn run(&mut self, n: usize, etcd: &Path) -> Outcome {
-        let log = self.path(&format!("m{n}.log"));
-        let Member { start, process, .. } = &mut self.members[n];
-        let mut command = Command::new(etcd);
-        command.args(&start.arguments).env_clear().envs(start.variables.clone()).current_dir(&self.dir);
-        *process = Some(Process::start(format!("m{n}"), &mut command, &log, Capture::AppendStderr)?);
-        Ok(())
+    pub fn run(&mut self, n: usize, programs: &Programs) -> Outcome {
+        let (member, start) = (&mut self.members[n], &self.starts[n]);
+        member.programs = programs.clone();
+        member.start_with(member.command_without_flags().args(&start.arguments).envs(&start.variables))
     }
 
     pub fn stop(&mut self, n: usize) -> Outcome {
-        self.members[n].process.take().map_or(Ok(()), |mut process| process.stop(Signal::TERM).map(drop))
+        if self.members[n].pid().is_some() { self.members[n].terminate().map(drop) } else { Ok(()) }
     }
 
     /// Returns a command for Go's etcdctl, with access to member `n`.
     pub fn etcdctl(&self, n: usize) -> Command {
-        let url = &self.members[n].client_url;
-        let mut command = Command::new(self.programs.peers.join("etcd-3.6/etcdctl"));
-        command.env_clear().current_dir(&self.dir).args(["--command-timeout=3s", "--endpoints", url]);
-        if url.starts_with("https") {
+        let member = &self.members[n];
+        let mut command = member.command_of(&self.builds.theirs("3.6").etcdctl);
+        command.args(["--command-timeout=3s", "--endpoints", &member.client_url.to_string()]);
+        if member.client_url.scheme == "https" {
             command.args(["--insecure-skip-tls-verify", "--cert=pki/root.crt", "--key=pki/root.key"]);
         }
         command
@@ -116,13 +104,10 @@ impl<'a> Cluster<'a> {
 
     /// Calls the first member's v2 API with the etcdctl of 3.5.
     pub fn call_v2(&self, arguments: &[&str]) -> Outcome<String> {
-        let mut command = Command::new(self.programs.peers.join("etcd-3.5/etcdctl"));
-        command.env_clear().env("ETCDCTL_API", "2").args([
-            "--no-sync",
-            "--timeout=30s",
-            "--total-timeout=30s",
-        ]);
-        output(command.args(["--endpoints", &self.members[0].client_url]).args(arguments))
+        let member = &self.members[0];
+        let mut command = member.command_of(&self.builds.theirs("3.5").etcdctl);
+        command.env("ETCDCTL_API", "2").args(["--no-sync", "--timeout=30s", "--total-timeout=30s"]);
+        output(command.args(["--endpoints", &member.client_url.to_string()]).args(arguments))
     }
 
     /// Repeats a call of etcdctl until it succeeds.
@@ -143,20 +128,11 @@ impl<'a> Cluster<'a> {
                 Ok(stdout) => return Ok(Some(stdout)),
                 Err(error) => error,
             };
-            let Some(process) = &mut self.members[n].process else { return Err(error) };
+            let Ok(process) = self.members[n].process() else { return Err(error) };
             let has_ended = process.exit_status()?.is_some();
             last = format!("{error}{}", process.log.current_run());
             if has_ended || is_final(&last) { fail(format!("m{n} does not serve")) } else { Ok(None) }
         });
         result.during(last)
-    }
-}
-
-/// Returns the stdout of a command, or fails with its stderr.
-pub fn output(command: &mut Command) -> Outcome<String> {
-    let output = command.output().during(command.get_program().display())?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => fail(String::from_utf8_lossy(&output.stderr)),
     }
 }

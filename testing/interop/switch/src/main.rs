@@ -15,6 +15,8 @@ use std::process::{Command, ExitCode};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use support::failure::{During, Outcome, fail};
+use support::member::Programs;
+use support::process;
 
 use cluster::Cluster;
 use scenarios::{Expected, SCENARIOS, Scenario};
@@ -22,9 +24,15 @@ use scenarios::{Expected, SCENARIOS, Scenario};
 /// The number of concurrent scenarios. They mostly wait for elections and timeouts.
 const WORKERS: usize = 8;
 
-pub struct Programs {
-    pub peers: PathBuf,
-    pub ours: PathBuf,
+pub struct Builds {
+    peers: PathBuf,
+    pub ours: Programs,
+}
+
+impl Builds {
+    pub fn theirs(&self, release: &str) -> Programs {
+        Programs::in_folder(self.peers.join(format!("etcd-{release}")))
+    }
 }
 
 fn main() -> ExitCode {
@@ -43,15 +51,15 @@ fn run_all() -> Outcome {
     let ["--peers", peers, "--ours", ours, ref parts @ ..] = arguments[..] else {
         return fail("usage: interop-switch --peers DIR --ours DIR [PART OF A SCENARIO'S NAME]");
     };
-    let programs = Programs { peers: std::path::absolute(peers)?, ours: std::path::absolute(ours)? };
+    let builds = Builds { peers: peers.into(), ours: Programs::in_folder(ours) };
     let pki = tempfile::tempdir()?;
-    cluster::output(Command::new("sh").args(["-ec", include_str!("pki.sh")]).current_dir(&pki))?;
+    process::output(Command::new("sh").args(["-ec", include_str!("pki.sh")]).current_dir(&pki))?;
     let chosen: Vec<&Scenario> =
         SCENARIOS.iter().filter(|it| parts.iter().all(|part| it.name.contains(part))).collect();
     let (next, right) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let work = || {
         while let Some(scenario) = chosen.get(next.fetch_add(1, Ordering::Relaxed)) {
-            match run(&programs, pki.path(), scenario) {
+            match run(&builds, pki.path(), scenario) {
                 Ok(result) => {
                     right.fetch_add(1, Ordering::Relaxed);
                     println!("{result:<9} {}", scenario.name);
@@ -70,8 +78,8 @@ fn run_all() -> Outcome {
     Ok(())
 }
 
-fn run(programs: &Programs, pki: &Path, scenario: &Scenario) -> Outcome<&'static str> {
-    let mut cluster = Cluster::start(programs, pki, scenario).during("start etcd")?;
+fn run(builds: &Builds, pki: &Path, scenario: &Scenario) -> Outcome<&'static str> {
+    let mut cluster = Cluster::start(builds, pki, scenario).during("start etcd")?;
     (scenario.prepare)(&mut cluster).during("prepare")?;
     verdict::check(&cluster)?;
     match (&scenario.expected, trial::switch(&mut cluster)) {

@@ -1,4 +1,5 @@
 # Writes the scenarios' keys and certificates into the current directory.
+# `support` cannot make them, because its library refuses short RSA keys and writes every key as PKCS #8.
 
 P256="ec -pkeyopt ec_paramgen_curve:P-256"
 

@@ -6,8 +6,9 @@ use std::os::unix::fs::FileExt;
 
 use support::failure::Outcome;
 use support::ports;
+use support::process::output;
 
-use crate::cluster::{Cluster, KEY, VALUE, WAIT, output};
+use crate::cluster::{Cluster, KEY, VALUE, WAIT};
 use crate::scenarios::PLAIN;
 
 pub const BACKUP: &str = "before.db";
@@ -22,7 +23,7 @@ pub fn save_cut_backup(cluster: &mut Cluster<'_>) -> Outcome {
 }
 
 pub fn save_foreign_backup(cluster: &mut Cluster<'_>) -> Outcome {
-    let mut other = Cluster::start(cluster.programs, &cluster.path("pki"), &PLAIN)?;
+    let mut other = Cluster::start(cluster.builds, &cluster.path("pki"), &PLAIN)?;
     other.retry(0, &["put", KEY, "foreign"])?;
     save_backup(&mut other)?;
     Ok(fs::rename(other.path(BACKUP), cluster.path(BACKUP))?)

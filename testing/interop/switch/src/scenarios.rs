@@ -327,7 +327,7 @@ pub const SCENARIOS: &[Scenario] = &[
         members: 3,
         prepare: |cluster| {
             cluster.stop(2)?;
-            cluster.run(2, &cluster.programs.ours.join("etcd"))?;
+            cluster.run(2, &cluster.builds.ours)?;
             cluster.retry(2, &["endpoint", "health"]).map(drop)
         },
         options: "--compare-data",

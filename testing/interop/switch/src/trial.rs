@@ -3,8 +3,9 @@
 use std::process::Command;
 
 use support::failure::{Outcome, fail};
+use support::process::output;
 
-use crate::cluster::{Cluster, KEY, VALUE, output};
+use crate::cluster::{Cluster, KEY, VALUE};
 use crate::preparations::BACKUP;
 
 /// Switches one member at a time. Fails if the cluster loses its quorum, a member, its data or a client's API,
@@ -29,9 +30,9 @@ pub fn switch(cluster: &mut Cluster<'_>) -> Outcome {
         return fail("keys of the v2 API are lost");
     }
     if cluster.path(BACKUP).exists() {
-        (0..count).for_each(|n| cluster.members[n].process = None);
+        cluster.members.iter_mut().for_each(|member| member.kill());
         std::fs::remove_dir_all(cluster.path("m0"))?;
-        let mut restore = Command::new(cluster.programs.ours.join("etcdutl"));
+        let mut restore = Command::new(&cluster.builds.ours.etcdutl);
         output(restore.current_dir(&cluster.dir).args(["snapshot", "restore", BACKUP, "--data-dir=m0"]))?;
         start_ours(cluster, 0)?;
     }
@@ -43,7 +44,7 @@ fn start_ours(cluster: &mut Cluster<'_>, n: usize) -> Outcome {
     if let Some(program) = cluster.scenario.form.program_outside_image() {
         return fail(format!("exec {program}: not found in the image"));
     }
-    cluster.run(n, &cluster.programs.ours.join("etcd"))?;
+    cluster.run(n, &cluster.builds.ours)?;
     call(cluster, n, &["put", "after", "the switch"])?;
     match call(cluster, n, &["get", KEY, "--print-value-only"])?.trim() {
         VALUE => Ok(()),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 use std::time::SystemTime;
 
 use serde_json::Value;
@@ -32,17 +32,12 @@ pub fn check(cluster: &Cluster<'_>) -> Outcome {
 /// would change the write-ahead logs. Files outside the members' stores must never change.
 fn run_without_writes(cluster: &Cluster<'_>) -> Outcome<Output> {
     let member = &cluster.members[0];
-    let mut command = Command::new(cluster.programs.ours.join("etcdctl"));
-    command.env_clear().current_dir(&cluster.dir).args([
-        "check",
-        "switch",
-        "-w=json",
-        "--command-timeout=10s",
-    ]);
+    let mut command = member.command_of(&cluster.builds.ours.etcdctl);
+    command.args(["check", "switch", "-w=json", "--command-timeout=10s"]);
     command.args(cluster.scenario.options.split_whitespace());
-    match &member.start.source {
+    match &cluster.starts[0].source {
         Some((option, file)) => command.arg(option).arg(file),
-        None => command.args(["--endpoints", &member.client_url]),
+        None => command.args(["--endpoints", &member.client_url.to_string()]),
     };
     WAIT.until("a check that writes nothing", || {
         let before = files(cluster.dir.path())?;

@@ -10,14 +10,16 @@
 //! | `empty.db`, `text.db` | files that are not databases |
 
 use std::fs;
+use std::io::{Seek, Write};
 use std::path::Path;
 
 use serde_json::Value;
+use support::failure::{Failure, OrFail, Outcome};
+use support::member::{Member, Programs};
+use support::{cluster, process};
 use tempfile::TempDir;
 
-use crate::Programs;
-use crate::cluster::Cluster;
-use crate::member::Ports;
+use crate::cluster::{Urls, plan};
 
 /// Puts per transaction.
 const BATCH: usize = 100;
@@ -39,45 +41,44 @@ pub struct Content {
 }
 
 impl Content {
-    pub fn of(cluster: &Cluster, endpoint: &str) -> Result<Content, String> {
-        let all = cluster.json(endpoint, &["get", "", "--from-key"])?;
-        let revision = all["header"]["revision"].as_i64().ok_or("the response has no revision")?;
-        let hash = hash_at(cluster, endpoint, revision)?;
+    pub fn of(member: &Member) -> Outcome<Content> {
+        let all = member.etcdctl_json(&["get", "", "--from-key"])?;
+        let revision = all["header"]["revision"].as_i64().or_fail("the response has no revision")?;
+        let hash = hash_at(member, revision)?;
         Ok(Content { keys: all["kvs"].clone(), revision, hash })
     }
 }
 
-pub fn hash_at(cluster: &Cluster, endpoint: &str, revision: i64) -> Result<u64, String> {
-    let hash = cluster.json(endpoint, &["endpoint", "hashkv", "--rev", &revision.to_string()])?;
-    hash[0]["HashKV"]["hash"].as_u64().ok_or_else(|| format!("the response has no hash: {hash}"))
+pub fn hash_at(member: &Member, revision: i64) -> Outcome<u64> {
+    let hash = member.etcdctl_json(&["endpoint", "hashkv", "--rev", &revision.to_string()])?;
+    hash[0]["HashKV"]["hash"].as_u64().or_fail(format!("the response has no hash: {hash}"))
 }
 
 impl Fixture {
     /// Creates the files by running the server of `servers` and writing to it with Go's etcdctl.
-    pub fn make(servers: &Programs, theirs: &Programs, ports: Ports) -> Result<Fixture, String> {
-        let folder = TempDir::new().map_err(|error| error.to_string())?;
-        let running = TempDir::new().map_err(|error| error.to_string())?;
-        let mut cluster = Cluster::new(&servers.etcd, &theirs.etcdctl, &[ports], running.path());
-        cluster.start(1)?;
-        let endpoint = ports.endpoint();
-        write_history(&cluster, &endpoint)?;
+    pub fn make(servers: &Programs, theirs: &Programs, urls: Urls) -> Outcome<Fixture> {
+        let folder = TempDir::new()?;
+        let running = TempDir::new()?;
+        let mut members = plan(servers, theirs, &[urls], running.path())?;
+        cluster::start(&mut members)?;
+        let member = &mut members[0];
+        write_history(member)?;
         let path = |name: &str| folder.path().join(name);
         let snapshot = path("snapshot.db").to_string_lossy().into_owned();
-        cluster.call(&endpoint, &["snapshot", "save", &snapshot])?;
-        let content = Content::of(&cluster, &endpoint)?;
-        cluster.members[0].stop()?;
-        copy(&cluster.members[0].data_dir, &path("data.etcd"))?;
+        member.etcdctl(&["snapshot", "save", &snapshot])?;
+        let content = Content::of(member)?;
+        member.terminate()?;
+        copy(&member.data_dir, &path("data.etcd"))?;
         copy(&path("data.etcd").join("member").join("snap").join("db"), &path("bare.db"))?;
 
-        let to_text = |error: std::io::Error| error.to_string();
-        let mut bytes = fs::read(&snapshot).map_err(to_text)?;
-        fs::write(path("cut.db"), &bytes[..bytes.len() / 2]).map_err(to_text)?;
+        let mut bytes = fs::read(&snapshot)?;
+        fs::write(path("cut.db"), &bytes[..bytes.len() / 2])?;
         if let Some(last) = bytes.last_mut() {
             *last ^= 1;
         }
-        fs::write(path("bent.db"), &bytes).map_err(to_text)?;
-        fs::write(path("empty.db"), "").map_err(to_text)?;
-        fs::write(path("text.db"), "this is no database\n".repeat(1000)).map_err(to_text)?;
+        fs::write(path("bent.db"), &bytes)?;
+        fs::write(path("empty.db"), "")?;
+        fs::write(path("text.db"), "this is no database\n".repeat(1000))?;
         Ok(Fixture { folder, content })
     }
 
@@ -87,32 +88,35 @@ impl Fixture {
 }
 
 /// Writes a history with new, overwritten, deleted and leased keys, and a compaction that frees space.
-fn write_history(cluster: &Cluster, endpoint: &str) -> Result<(), String> {
-    let txn = |requests: &str| cluster.call_with(endpoint, &["txn"], &format!("\n{requests}\n\n\n"));
+fn write_history(member: &Member) -> Outcome {
     for batch in 0..BATCHES {
         let value = "x".repeat(600 + batch);
         let puts = (0..BATCH).map(|n| format!("put many/{batch}/{n:03} {value}\n"));
-        txn(&puts.collect::<String>())?;
+        let mut input = tempfile::tempfile()?;
+        write!(input, "\n{}\n\n\n", puts.collect::<String>())?;
+        input.rewind()?;
+        process::output(member.etcdctl_command(&["txn"]).stdin(input))?;
     }
     for n in 0..10 {
-        cluster.call(endpoint, &["put", &format!("key/{n}"), &format!("value of {n}")])?;
-        cluster.call(endpoint, &["put", "counter", &n.to_string()])?;
+        member.etcdctl(&["put", &format!("key/{n}"), &format!("value of {n}")])?;
+        member.etcdctl(&["put", "counter", &n.to_string()])?;
     }
-    let granted = cluster.json(endpoint, &["lease", "grant", "100000"])?;
-    let lease = format!("{:x}", granted["ID"].as_i64().ok_or("the response has no lease id")?);
-    cluster.call(endpoint, &["put", "leased", "x", "--lease", &lease])?;
-    cluster.call(endpoint, &["del", "key/3"])?;
-    cluster.call(endpoint, &["del", "--prefix", "many/1/"])?;
-    cluster.call(endpoint, &["put", "key/3", "again"])?;
-    cluster.call(endpoint, &["del", "counter"])?;
-    cluster.call(endpoint, &["compaction", "20", "--physical"])?;
-    cluster.call(endpoint, &["del", "--prefix", "many/2/"])?;
-    cluster.call(endpoint, &["put", "last", "one"]).map(drop)
+    let granted = member.etcdctl_json(&["lease", "grant", "100000"])?;
+    let lease = format!("{:x}", granted["ID"].as_i64().or_fail("the response has no lease id")?);
+    member.etcdctl(&["put", "leased", "x", "--lease", &lease])?;
+    member.etcdctl(&["del", "key/3"])?;
+    member.etcdctl(&["del", "--prefix", "many/1/"])?;
+    member.etcdctl(&["put", "key/3", "again"])?;
+    member.etcdctl(&["del", "counter"])?;
+    member.etcdctl(&["compaction", "20", "--physical"])?;
+    member.etcdctl(&["del", "--prefix", "many/2/"])?;
+    member.etcdctl(&["put", "last", "one"]).map(drop)
 }
 
 /// Copies a file, or a directory recursively.
-pub fn copy(from: &Path, to: &Path) -> Result<(), String> {
-    let failed = |error: std::io::Error| format!("copy {} to {}: {error}", from.display(), to.display());
+pub fn copy(from: &Path, to: &Path) -> Outcome {
+    let failed =
+        |error: std::io::Error| Failure(format!("copy {} to {}: {error}", from.display(), to.display()));
     if !from.is_dir() {
         return fs::copy(from, to).map(drop).map_err(failed);
     }

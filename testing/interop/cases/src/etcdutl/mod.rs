@@ -5,34 +5,36 @@ mod starts;
 
 use std::path::Path;
 
+use support::failure::{During, Outcome, fail};
+use support::member::Programs;
 use tempfile::TempDir;
 
 use crate::case::Step;
-use crate::member::Ports;
+use crate::cluster::free_urls;
 use crate::run::Runner;
 use crate::transcript::{Run, Tally, compare};
-use crate::{Options, Programs, cases, invocations};
+use crate::{Options, cases, invocations};
 use fixture::Fixture;
 
-pub fn run(options: &Options) -> Result<Tally, String> {
+pub fn run(options: &Options) -> Outcome<Tally> {
     let steps = cases("etcdutl")?;
-    let (ports, _) = Ports::free(starts::CLUSTER_SIZE)?;
+    let urls = free_urls(starts::CLUSTER_SIZE)?;
     let mut total = Tally::default();
     for (origin, servers) in [("etcd's files", &options.theirs), ("our files", &options.ours)] {
-        let fixture = Fixture::make(servers, &options.theirs, ports[0])?;
+        let fixture = Fixture::make(servers, &options.theirs, urls[0])?;
         let expected = pass(&format!("etcd's etcdutl on {origin}"), &options.theirs, &fixture, &steps)?;
         let actual = pass(&format!("our etcdutl on {origin}"), &options.ours, &fixture, &steps)?;
         total += compare("etcdutl", &invocations(&steps), |case| options.is_chosen(case), &expected, &actual);
         if options.only.is_none() {
-            starts::check(options, origin, &fixture, &ports)?;
+            starts::check(options, origin, &fixture, &urls)?;
         }
     }
     Ok(total)
 }
 
 /// Runs all cases on a copy of the fixture.
-fn pass(title: &str, tool: &Programs, fixture: &Fixture, steps: &[Step]) -> Result<Run, String> {
-    let folder = TempDir::new().map_err(|error| error.to_string())?;
+fn pass(title: &str, tool: &Programs, fixture: &Fixture, steps: &[Step]) -> Outcome<Run> {
+    let folder = TempDir::new()?;
     let work = folder.path().join("work");
     fixture::copy(fixture.folder(), &work)?;
     let mut runner = Runner::new(&tool.etcdutl, &work, logs);
@@ -40,17 +42,17 @@ fn pass(title: &str, tool: &Programs, fixture: &Fixture, steps: &[Step]) -> Resu
     for step in steps {
         match step {
             Step::Invoke(case) => transcripts.push(runner.run(case)?),
-            Step::Act { place, words } => act(&work, words).map_err(|error| format!("{place}: {error}"))?,
+            Step::Act { place, words } => act(&work, words).during(place)?,
         }
     }
     Ok(Run { title: title.to_owned(), transcripts })
 }
 
 /// Executes `@ copy FROM TO`, which copies a file or directory.
-fn act(work: &Path, words: &[String]) -> Result<(), String> {
+fn act(work: &Path, words: &[String]) -> Outcome {
     match words {
         [verb, from, to] if verb == "copy" => fixture::copy(&work.join(from), &work.join(to)),
-        _ => Err("no such step".to_owned()),
+        _ => fail("no such step"),
     }
 }
 

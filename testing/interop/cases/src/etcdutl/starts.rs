@@ -1,14 +1,16 @@
 //! Checks that members start from etcdutl's output and still have their data.
 
-use std::path::Path;
 use std::process::Command;
 
+use support::cluster;
+use support::failure::{During, Outcome, fail};
+use support::member::{Member, Programs, WAIT};
+use support::process::output;
 use tempfile::TempDir;
 
 use super::fixture::{Content, Fixture, copy, hash_at};
-use crate::cluster::Cluster;
-use crate::member::Ports;
-use crate::{Options, Programs};
+use crate::Options;
+use crate::cluster::{Urls, plan};
 
 pub const CLUSTER_SIZE: usize = 3;
 
@@ -23,7 +25,7 @@ struct Restored<'a> {
 }
 
 /// Checks restore, defrag and migrate across both implementations. Returns the first failure.
-pub fn check(options: &Options, origin: &str, fixture: &Fixture, ports: &[Ports]) -> Result<(), String> {
+pub fn check(options: &Options, origin: &str, fixture: &Fixture, urls: &[Urls]) -> Outcome {
     let (theirs, ours) = (&options.theirs, &options.ours);
     for (by, at, tool, servers) in [
         ("our etcdutl", "etcd", ours, theirs),
@@ -34,109 +36,96 @@ pub fn check(options: &Options, origin: &str, fixture: &Fixture, ports: &[Ports]
             let what = if bumped { "restored and bumped" } else { "restored" };
             let title = format!("{origin}, {what} by {by}, at {at}");
             let restored = Restored { title, tool, servers, bumped };
-            restored
-                .check(options, fixture, ports)
-                .map_err(|error| format!("{}: {error}", restored.title))?;
+            restored.check(options, fixture, urls).during(format!("{}", restored.title))?;
         }
     }
-    for (title, words, tool, etcd) in [
-        ("defragmented by ours, at etcd", &["defrag"][..], ours, &theirs.etcd),
-        ("defragmented by etcd's, at ours", &["defrag"], theirs, &ours.etcd),
-        ("moved to 3.5 by ours, at etcd", &["migrate", "--target-version=3.5"], ours, &theirs.etcd),
-        ("moved to 3.5 by etcd's, at ours", &["migrate", "--target-version=3.5"], theirs, &ours.etcd),
+    for (title, words, tool, servers) in [
+        ("defragmented by ours, at etcd", &["defrag"][..], ours, theirs),
+        ("defragmented by etcd's, at ours", &["defrag"], theirs, ours),
+        ("moved to 3.5 by ours, at etcd", &["migrate", "--target-version=3.5"], ours, theirs),
+        ("moved to 3.5 by etcd's, at ours", &["migrate", "--target-version=3.5"], theirs, ours),
     ] {
-        starts_after(options, words, tool, etcd, fixture, ports[0])
-            .map_err(|error| format!("{origin}, {title}: {error}"))?;
+        starts_after(options, words, tool, servers, fixture, urls[0]).during(format!("{origin}, {title}"))?;
     }
     Ok(())
 }
 
 impl Restored<'_> {
     /// Restores three members, one of them with a separate `--wal-dir`, starts them and checks their data.
-    fn check(&self, options: &Options, fixture: &Fixture, ports: &[Ports]) -> Result<(), String> {
-        let folder = TempDir::new().map_err(|error| error.to_string())?;
-        let etcdctl = &options.theirs.etcdctl;
-        let mut cluster = Cluster::new(&self.servers.etcd, etcdctl, &ports[..CLUSTER_SIZE], folder.path());
-        let initial = cluster.initial(CLUSTER_SIZE);
-        for (n, member) in cluster.members.iter_mut().enumerate() {
+    fn check(&self, options: &Options, fixture: &Fixture, urls: &[Urls]) -> Outcome {
+        let folder = TempDir::new()?;
+        let mut members = plan(self.servers, &options.theirs, &urls[..CLUSTER_SIZE], folder.path())?;
+        let initial = cluster::initial(&members);
+        for (n, member) in members.iter_mut().enumerate() {
             let mut restore = Command::new(&self.tool.etcdutl);
             restore.args(["snapshot", "restore"]).arg(fixture.folder().join("snapshot.db"));
             restore.args(["--name", &member.name, "--initial-cluster", &initial]);
             restore.args(["--initial-cluster-token=interop", "--initial-advertise-peer-urls"]);
-            restore.arg(member.ports.peer_url()).arg("--data-dir").arg(&member.data_dir);
+            restore.arg(member.peer_url.to_string()).arg("--data-dir").arg(&member.data_dir);
             if n == 1 {
                 let wal_dir = folder.path().join("elsewhere");
-                member.more = vec![format!("--wal-dir={}", wal_dir.display())];
+                member.flag(format!("--wal-dir={}", wal_dir.display()));
                 restore.arg("--wal-dir").arg(wal_dir);
             }
             if self.bumped {
                 restore.arg(format!("--bump-revision={BUMP}")).arg("--mark-compacted");
             }
-            succeed(&mut restore)?;
+            output(&mut restore)?;
         }
-        cluster.start(CLUSTER_SIZE)?;
-        self.check_content(&cluster, &fixture.content)
+        cluster::start(&mut members)?;
+        self.check_content(&members, &fixture.content)
     }
 
-    fn check_content(&self, cluster: &Cluster, before: &Content) -> Result<(), String> {
-        let endpoints = cluster.endpoints(CLUSTER_SIZE);
-        cluster.wait("a write", || cluster.call(&endpoints, &["put", "after", "1"]).map(Some))?;
+    fn check_content(&self, members: &[Member], before: &Content) -> Outcome {
+        WAIT.until_ok(|| members[0].etcdctl(&["put", "after", "1"]))?;
         let next = before.revision + 1 + if self.bumped { BUMP } else { 0 };
         let mut hashes = Vec::new();
-        for endpoint in endpoints.split(',') {
-            let after = cluster.json(endpoint, &["get", "after"])?;
+        for member in members {
+            let name = &member.name;
+            let after = member.etcdctl_json(&["get", "after"])?;
             let revision = after["header"]["revision"].as_i64();
             if revision != Some(next) {
-                return Err(format!("{endpoint} is at revision {revision:?}, not {next}"));
+                return fail(format!("{name} is at revision {revision:?}, not {next}"));
             }
-            hashes.push(hash_at(cluster, endpoint, next)?);
+            hashes.push(hash_at(member, next)?);
             let old = before.revision.to_string();
-            let at_old = cluster.json(endpoint, &["get", "", "--from-key", "--rev", &old]);
+            let at_old = member.etcdctl_json(&["get", "", "--from-key", "--rev", &old]);
             match (self.bumped, at_old) {
-                (true, Err(error)) if error.contains("required revision has been compacted") => {}
-                (true, response) => return Err(format!("{endpoint} has revision {old}: {response:?}")),
+                (true, Err(error)) if error.0.contains("required revision has been compacted") => {}
+                (true, response) => return fail(format!("{name} has revision {old}: {response:?}")),
                 (false, response) => {
                     let keys = response?["kvs"].take();
-                    let hash = hash_at(cluster, endpoint, before.revision)?;
+                    let hash = hash_at(member, before.revision)?;
                     if keys != before.keys || hash != before.hash {
-                        return Err(format!("{endpoint} has different keys or a different hash"));
+                        return fail(format!("{name} has different keys or a different hash"));
                     }
                 }
             }
-            let removed =
-                cluster.json(endpoint, &["get", "", "--from-key", "--rev", &(next - 1).to_string()]);
+            let removed = member.etcdctl_json(&["get", "", "--from-key", "--rev", &(next - 1).to_string()]);
             if self.bumped && removed.map(|mut response| response["kvs"].take())? != before.keys {
-                return Err(format!("{endpoint} has other keys than before"));
+                return fail(format!("{name} has other keys than before"));
             }
         }
         let equal = hashes.windows(2).all(|pair| pair[0] == pair[1]);
-        if equal { Ok(()) } else { Err(format!("hashes differ: {hashes:?}")) }
+        if equal { Ok(()) } else { fail(format!("hashes differ: {hashes:?}")) }
     }
 }
 
-/// Runs etcdutl on a copy of the data directory, and checks that `etcd` starts from it with unchanged data.
+/// Runs etcdutl on a copy of the data directory, and checks that the `etcd` of `servers` starts from it with unchanged data.
 fn starts_after(
     options: &Options,
     words: &[&str],
     tool: &Programs,
-    etcd: &Path,
+    servers: &Programs,
     fixture: &Fixture,
-    ports: Ports,
-) -> Result<(), String> {
-    let folder = TempDir::new().map_err(|error| error.to_string())?;
-    let mut cluster = Cluster::new(etcd, &options.theirs.etcdctl, &[ports], folder.path());
-    let data_dir = &cluster.members[0].data_dir;
+    urls: Urls,
+) -> Outcome {
+    let folder = TempDir::new()?;
+    let mut members = plan(servers, &options.theirs, &[urls], folder.path())?;
+    let data_dir = &members[0].data_dir;
     copy(&fixture.folder().join("data.etcd"), data_dir)?;
-    succeed(Command::new(&tool.etcdutl).args(words).arg("--data-dir").arg(data_dir))?;
-    cluster.start(1)?;
-    let content = Content::of(&cluster, &ports.endpoint())?;
-    if content == fixture.content { Ok(()) } else { Err("different keys or a different hash".to_owned()) }
-}
-
-fn succeed(command: &mut Command) -> Result<(), String> {
-    let output = command.output().map_err(|error| error.to_string())?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr))),
-    }
+    output(Command::new(&tool.etcdutl).args(words).arg("--data-dir").arg(data_dir))?;
+    cluster::start(&mut members)?;
+    let content = Content::of(&members[0])?;
+    if content == fixture.content { Ok(()) } else { fail("different keys or a different hash") }
 }

@@ -1,19 +1,20 @@
 //! An operator's mistakes with our tools, against both servers. The last line must name the cause and the remedy.
 
-use std::error::Error;
 use std::io;
-use std::path::Path;
 
-use super::{Home, certificates, count};
+use support::certificates::{Authority, KeyKind, params, rcgen};
+use support::failure::Outcome;
+use support::member::{Member, Programs, Url};
+
+use super::{Home, count};
 use crate::Options;
-use crate::member::{Member, Ports};
 use crate::transcript::Tally;
 
 /// `at` and `secure` are for calls that time out. `first_line` ends a command that would wait for ever.
 const PRELUDE: &str = r#"set -e
 ctl() { etcdctl --endpoints $PLAIN --command-timeout 12s "$@"; }
 at() { etcdctl --command-timeout $TIMEOUT --dial-timeout $TIMEOUT --endpoints "$@"; }
-secure() { at https://$1 --cacert ca.crt --cert $2.crt --key key get a; }
+secure() { at https://$1 --cacert ca.crt --cert $2.crt --key $2.key get a; }
 restore() { etcdutl snapshot restore "$@" --data-dir $(mktemp -d -p .); }
 first_line() { exec 3< <(exec "$@" 2>&1); grep -m1 -v '^{' <&3; kill $!; }
 "#;
@@ -100,18 +101,21 @@ const WITHOUT_QUORUM: &[Script] = &[
     ("at $PLAIN member add c --peer-urls http://$TLS", 1, "not enough started members … etcdctl member list"),
 ];
 
-pub fn check(options: &Options) -> Result<Tally, Box<dyn Error>> {
+pub fn check(options: &Options) -> Outcome<Tally> {
     let mut total = Tally::default();
-    for etcd in [&options.theirs.etcd, &options.ours.etcd] {
+    for programs in [&options.theirs, &options.ours] {
         let mut home = Home::new(options)?;
-        let _members = start_members(etcd, &mut home)?;
+        let _members = start_members(programs, &mut home)?;
         for script in [CONNECTIONS, COMMANDS, SNAPSHOTS, OUTAGES, WITHOUT_QUORUM].concat() {
             let mut failure = run(&home, script, "200ms")?;
             // On a busy machine, the short timeout can pass before the first connection attempt ends.
             if failure.is_some() && (CONNECTIONS.contains(&script) || WITHOUT_QUORUM.contains(&script)) {
                 failure = run(&home, script, "5s")?;
             }
-            total += count(failure.is_none(), format!("{}: {}", etcd.display(), failure.unwrap_or_default()));
+            total += count(
+                failure.is_none(),
+                format!("{}: {}", programs.etcd.display(), failure.unwrap_or_default()),
+            );
         }
     }
     Ok(total)
@@ -131,30 +135,33 @@ fn run(home: &Home, (script, expected, texts): Script, timeout: &str) -> io::Res
 }
 
 /// Starts two clusters of one member: one with a small quota, and one that requires client certificates.
-fn start_members(etcd: &Path, home: &mut Home) -> Result<[Member; 2], Box<dyn Error>> {
-    let (folder, (ports, dead)) = (home.folder.path(), Ports::free(2)?);
-    certificates::write(folder)?;
-    let mut plain = Member::new(etcd, "plain", ports[0], folder);
-    plain.more.push("--quota-backend-bytes=1000000".to_owned());
-    plain.start(&plain.named_url(), "new")?;
+fn start_members(programs: &Programs, home: &mut Home) -> Outcome<[Member; 2]> {
+    let folder = home.folder.path();
+    let (authority, mut params) = (Authority::new(&folder.join("ca"))?, params("member", &["127.0.0.1"])?);
+    let good = authority.issue(&folder.join("good"), &params)?;
+    // A self-signed certificate.
+    Authority::from_params(&folder.join("foreign"), params.clone(), KeyKind::Ecdsa)?;
+    params.not_after = rcgen::date_time_ymd(2001, 1, 1);
+    authority.issue(&folder.join("expired"), &params)?;
 
-    let mut secure = Member::new(etcd, "secure", ports[1], folder);
-    for (kind, prefix, port) in [("client", "", ports[1].client), ("peer", "peer-", ports[1].peer)] {
-        secure.more.push(format!("--listen-{kind}-urls=https://127.0.0.1:{port}"));
-        for (flag, file) in [("cert", "good.crt"), ("key", "key"), ("trusted-ca", "ca.crt")] {
-            secure.more.push(format!("--{prefix}{flag}-file={}", folder.join(file).display()));
-        }
-    }
-    secure.start(&secure.named_url(), "new")?;
-    plain.ready()?;
-    secure.ready()?;
+    let mut plain = Member::new("plain", programs, folder)?;
+    plain.data_dir = folder.join("plain.etcd");
+    plain.flag("--quota-backend-bytes=1000000").start()?;
+    let mut secure = Member::new("secure", programs, folder)?;
+    (secure.client_url.scheme, secure.peer_url.scheme) = ("https", "https");
+    secure.flags = [good.etcd_flags(""), good.etcd_flags("peer-")].concat();
+    // `--trusted-ca-file` alone demands certificates.
+    secure.flags.retain(|flag| !flag.ends_with("cert-auth"));
+    secure.start()?;
+    plain.wait_until_ready()?;
+    secure.wait_until_ready()?;
     let named = [
-        ("PLAIN", ports[0].client),
-        ("PEER", ports[0].peer),
-        ("TLS", ports[1].client),
-        ("SECURE_PEER", ports[1].peer),
-        ("DEAD", dead),
+        ("PLAIN", plain.client_url),
+        ("PEER", plain.peer_url),
+        ("TLS", secure.client_url),
+        ("SECURE_PEER", secure.peer_url),
+        ("DEAD", Url::free()?),
     ];
-    home.variables.extend(named.map(|(name, port)| (name, format!("127.0.0.1:{port}"))));
+    home.variables.extend(named.map(|(name, url)| (name, url.address.to_string())));
     Ok([plain, secure])
 }

@@ -1,6 +1,5 @@
 //! Our tools as people use them from a shell. Needs bash, zsh, fish, gzip and setsid.
 
-mod certificates;
 mod completion;
 mod mistakes;
 mod pipelines;
@@ -8,6 +7,7 @@ mod pipelines;
 use std::io;
 use std::path::Path;
 
+use support::failure::{During, Outcome};
 use tempfile::TempDir;
 
 use crate::Options;
@@ -15,10 +15,10 @@ use crate::pty::Pty;
 use crate::run::{read_in_background, wait};
 use crate::transcript::Tally;
 
-pub fn run(options: &Options) -> Result<Tally, String> {
-    let mut total = completion::check(options).map_err(|error| format!("completion: {error}"))?;
-    total += pipelines::check(options).map_err(|error| format!("pipelines: {error}"))?;
-    total += mistakes::check(options).map_err(|error| format!("mistakes: {error}"))?;
+pub fn run(options: &Options) -> Outcome<Tally> {
+    let mut total = completion::check(options).during("completion")?;
+    total += pipelines::check(options).during("pipelines")?;
+    total += mistakes::check(options).during("mistakes")?;
     Ok(total)
 }
 

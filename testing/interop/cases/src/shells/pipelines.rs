@@ -1,11 +1,10 @@
 //! Snapshots through pipes. etcd's own etcdutl verifies the results.
 
-use std::io;
+use support::cluster;
+use support::failure::Outcome;
 
 use super::{Home, count};
 use crate::Options;
-use crate::cluster::Cluster;
-use crate::member::Ports;
 use crate::transcript::Tally;
 
 /// `same DIR` compares a restored directory with the snapshot that was saved to a file.
@@ -33,12 +32,11 @@ const SCRIPTS: &[(&str, i32, &str)] = &[
     ("true | etcdutl snapshot status /dev/stdin", 1, "needs a regular file"),
 ];
 
-pub fn check(options: &Options) -> io::Result<Tally> {
+pub fn check(options: &Options) -> Outcome<Tally> {
     let mut home = Home::new(options)?;
-    let (ports, _) = Ports::free(1).map_err(io::Error::other)?;
-    let mut cluster = Cluster::new(&options.ours.etcd, &options.theirs.etcdctl, &ports, home.folder.path());
-    cluster.start(1).map_err(io::Error::other)?;
-    home.variables.push(("ETCDCTL_ENDPOINTS", cluster.endpoints(1)));
+    let mut members = cluster::plan::<1>(&options.ours, &home.folder.path().join("members"))?;
+    cluster::start(&mut members)?;
+    home.variables.push(("ETCDCTL_ENDPOINTS", members[0].client_url.address.to_string()));
     home.variables.push(("THEIR_ETCDUTL", options.theirs.etcdutl.canonicalize()?.display().to_string()));
     let mut total = Tally::default();
     for (script, expected, text) in SCRIPTS {

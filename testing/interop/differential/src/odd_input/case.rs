@@ -8,12 +8,15 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
+use support::log::Capture;
+use support::member::{Url, WAIT};
 use support::ports;
+use support::process::Process;
 use tempfile::TempDir;
 
 use super::pki::Pki;
 use super::{Outcome, text};
-use crate::server::Server;
+use crate::server;
 
 /// The flags of every case. Later flags override them, and a configuration file replaces them.
 const BASE_FLAGS: [&str; 9] = [
@@ -115,7 +118,10 @@ impl Case {
         let mut command = member.command(&self.flags);
         command.args(&self.raw_flags);
         command.envs(self.variables.iter().map(|(name, value)| (name, member.expand(value))));
-        let _server = Server::spawn(command, member.ports[0], member.dir.join("log"))?;
+        let mut process =
+            Process::start(etcd.display(), &mut command, &member.dir.join("log"), Capture::Stderr)?;
+        let url = Url { scheme: "http", address: ([127, 0, 0, 1], member.ports[0]).into() };
+        process.wait_until("healthy", WAIT, |_| server::is_healthy(url))?;
         (self.probe)(&member)
     }
 }

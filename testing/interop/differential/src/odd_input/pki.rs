@@ -1,4 +1,6 @@
 //! Well-formed keys, certificates and a revocation list, made by `openssl`.
+//!
+//! `support` does not make them, because the cases convert them with `openssl` into formats that its library lacks.
 
 use std::ffi::OsStr;
 use std::path::Path;

@@ -1,4 +1,6 @@
 //! HTTP, JSON and WebSocket traffic as scripts, monitors and small client libraries send it.
+//!
+//! Requests are written by hand, because no HTTP library would send most of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -6,13 +8,14 @@ use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use serde_json::Value;
+use support::member::Member;
 use tempfile::TempDir;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::{self, Message};
 
 use super::{Outcome, Tally, text};
 use crate::options::Options;
-use crate::server::{self, Server};
+use crate::server;
 
 /// Paths below `/v3/` and bodies. The last request reads back all that was stored.
 const JSON: &[(&str, &str)] = &[
@@ -47,10 +50,10 @@ const HTTP: &[&str] = &[
 
 pub fn run(options: &Options, tally: &mut Tally) -> Result<(), String> {
     let dir = TempDir::new().map_err(text)?;
-    let theirs = Server::start(&options.etcd(), &dir.path().join("theirs"), &["--metrics=extensive"])?;
-    let ours = Server::start(&options.ours, &dir.path().join("ours"), &["--metrics=extensive"])?;
+    let theirs = server::start(&options.etcd(), &dir.path().join("theirs"), &["--metrics=extensive"])?;
+    let ours = server::start(&options.ours, &dir.path().join("ours"), &["--metrics=extensive"])?;
     let mut compare = |name: &str, probe: &dyn Fn(u16) -> Outcome| {
-        tally.compare(name, probe(theirs.port), probe(ours.port))
+        tally.compare(name, probe(theirs.client_url.port()), probe(ours.client_url.port()))
     };
     for (path, body) in JSON {
         let request = format!("POST /v3/{path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
@@ -74,7 +77,7 @@ pub fn run(options: &Options, tally: &mut Tally) -> Result<(), String> {
     for code in [None, Some(1000), Some(4000)] {
         compare(&format!("WebSocket close with {code:?}"), &|port| close_socket(port, code));
     }
-    let (their_bounds, mut our_bounds) = (bucket_bounds(theirs.port)?, bucket_bounds(ours.port)?);
+    let (their_bounds, mut our_bounds) = (bucket_bounds(&theirs)?, bucket_bounds(&ours)?);
     for (name, theirs) in their_bounds.into_iter().filter(|(name, _)| !name.starts_with("go_")) {
         let ours = our_bounds.remove(&name).unwrap_or_default();
         tally.compare(&name, Ok(theirs.into_iter().collect()), Ok(ours.into_iter().collect()));
@@ -112,8 +115,8 @@ fn close_socket(port: u16, code: Option<u16>) -> Outcome {
 }
 
 /// Returns the `le` labels of each histogram, one line for each.
-fn bucket_bounds(port: u16) -> Result<BTreeMap<String, BTreeSet<String>>, String> {
-    let page = server::get(port, "/metrics").map_err(text)?;
+fn bucket_bounds(server: &Member) -> Result<BTreeMap<String, BTreeSet<String>>, String> {
+    let page = server.http("GET", "/metrics", "")?.text();
     let mut bounds: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (name, labels) in page.lines().filter_map(|line| line.split_once("_bucket{")) {
         let bound = labels.rsplit('"').nth(1).ok_or("a bucket without a bound")?;

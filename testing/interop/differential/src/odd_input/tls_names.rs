@@ -1,10 +1,11 @@
 //! Names in certificates, the listeners that match them against the caller, and TLS 1.2 clients.
 
+use support::log::Capture;
 use support::ports;
+use support::process::Process;
 
 use super::case::{Case, Member, RETRY, TLS_FLAGS};
 use super::{Outcome, config_files, text};
-use crate::server::Server;
 
 /// A value of `--client-cert-allowed-hostname` and a certificate that matches it.
 const ALLOWED: [(&str, &str); 5] = [
@@ -62,6 +63,6 @@ fn proxy_metrics(member: &Member<'_>, url: &str) -> Outcome {
         member.command(&["grpc-proxy", "start", "--endpoints=127.0.0.1:$CLIENT", "--metrics-addr", url]);
     command.args(TLS_FLAGS);
     command.args(["listen-addr", "advertise-client-url"].map(|flag| format!("--{flag}=127.0.0.1:{port}")));
-    let proxy = Server::launch(&mut command, port, member.dir.join("proxy-log"))?;
-    member.rejects_elsewhere().map_err(|error| format!("{error}\n{}", proxy.log_tail()))
+    let proxy = Process::start("proxy", &mut command, &member.dir.join("proxy-log"), Capture::Stderr)?;
+    member.rejects_elsewhere().map_err(|error| proxy.failure(error).into())
 }
