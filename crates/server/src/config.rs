@@ -9,8 +9,8 @@ use membership::Machine;
 
 use crate::state::tokens::TokenKind;
 
-/// Settings of one member. Every field has etcd's meaning and default; see `docs/compat.md` for what
-/// differs on purpose.
+/// Settings of one member. A field that etcd has too keeps etcd's meaning and default; see `docs/compat.md`
+/// for what differs on purpose.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub name: String,
@@ -23,7 +23,7 @@ pub struct Config {
     pub advertise_client_urls: Vec<String>,
     /// `(name, peer URL)` pairs of the cluster that is being formed, in the order given.
     pub initial_cluster: Vec<(String, String)>,
-    /// The names in `--initial-cluster`. Unlike `initial_cluster`, they are also set at a restart.
+    /// The names in `--initial-cluster`. Unlike `initial_cluster`, this list is also filled at a restart.
     pub named_members: Vec<String>,
     pub initial_cluster_token: String,
     pub initial_cluster_state: ClusterState,
@@ -40,7 +40,7 @@ pub struct Config {
     pub max_wals: usize,
     /// `.snap` files kept; 0 keeps all.
     pub max_snapshots: usize,
-    /// As given: 0 means etcd's default of 2 GiB, a negative value no quota.
+    /// `--quota-backend-bytes` as given: 0 means etcd's default of 2 GiB, a negative value no quota.
     pub quota_backend_bytes: i64,
     pub maintenance: Maintenance,
     pub backend_batch_interval: Duration,
@@ -51,24 +51,24 @@ pub struct Config {
     pub auto_compaction: AutoCompaction,
     pub compaction_batch_limit: usize,
     pub compaction_sleep_interval: Duration,
-    /// Defragment at start if the database file has at least this many free MiB; 0 disables it.
+    /// Defragment at start if the database file has at least this many free MiB; 0 never defragments at start.
     pub bootstrap_defrag_threshold_megabytes: u64,
     pub warning_apply_duration: Duration,
     pub unsafe_no_fsync: bool,
     /// `--memory-mlock`: pages of the database file stay in memory once they were read.
     pub memory_mlock: bool,
     pub initial_corrupt_check: bool,
-    /// How often the leader compares the hashes of the members' keys; `None` disables it.
+    /// How often the leader compares the hashes of the members' keys; `None` disables the check.
     pub corrupt_check_interval: Option<Duration>,
-    /// How often the leader compares the hashes computed during compactions; `None` disables it.
+    /// How often the leader compares the hashes computed during compactions; `None` disables the check.
     pub compact_hash_check_interval: Option<Duration>,
     /// Whether a keep-alive for a known lease is answered without waiting for committed entries to be
     /// applied.
     pub fast_lease_keep_alive: bool,
-    /// The feature gate `PriorityRequest`: lease revokes are accepted at twice the apply backlog of other
-    /// requests.
+    /// The feature gate `PriorityRequest`: lease revokes are accepted until the backlog of unapplied entries
+    /// is twice the limit for other requests.
     pub priority_requests: bool,
-    /// How often the leader replicates the remaining time of longer leases; `None` disables it.
+    /// How often the leader replicates the remaining time of long leases; `None` disables these lease checkpoints.
     pub lease_checkpoint_interval: Option<Duration>,
     /// How often the leader checks whether a downgrade is complete.
     pub downgrade_check_interval: Duration,
@@ -97,9 +97,10 @@ pub enum AutoCompaction {
 /// How the member deals with a filling database. See `docs/maintenance.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Maintenance {
-    /// It keeps a reserve above the quota, and compacts, defragments and disarms its alarm by itself.
+    /// The member keeps a reserve above the quota, and compacts, defragments and disarms its alarm by itself.
     Auto,
-    /// It raises the NOSPACE alarm when the file reaches the quota, and leaves the rest to the operator.
+    /// The member raises the NOSPACE alarm when the database file reaches the quota. The operator compacts,
+    /// defragments and disarms.
     Etcd,
 }
 
@@ -107,7 +108,7 @@ pub enum Maintenance {
 pub const DEFAULT_QUOTA_BYTES: i64 = 2 * 1024 * 1024 * 1024;
 
 impl Config {
-    /// Returns this machine, as the steps of a repair name it.
+    /// Returns this member's name, peer URLs and data paths, for the commands that repair advice prints.
     pub fn machine(&self) -> Machine {
         let mut files = self.member_dir().display().to_string();
         if let Some(wal_dir) = &self.wal_dir {
@@ -186,7 +187,7 @@ impl Config {
         u32::try_from(ticks).unwrap_or(u32::MAX)
     }
 
-    /// Returns the size limit of the database file in bytes, or `None` if there is none.
+    /// Returns the effective quota in bytes, or `None` if the quota is disabled.
     pub fn quota(&self) -> Option<i64> {
         match self.quota_backend_bytes {
             0 => Some(DEFAULT_QUOTA_BYTES),

@@ -70,7 +70,7 @@ pub enum Error {
     TokenNotSigned {
         reason: String,
     },
-    /// The database file could not be copied. It is unchanged.
+    /// The database file could not be copied, and is unchanged.
     DefragmentFailed {
         reason: String,
     },
@@ -78,7 +78,7 @@ pub enum Error {
 
 impl Error {
     /// Returns whether the error is the result of applying the request, rather than a failure to replicate
-    /// it.
+    /// the request.
     pub fn is_outcome(&self) -> bool {
         matches!(
             self,

@@ -8,8 +8,8 @@
 //! | `tasks` | work beside requests: lease expiry, automatic compaction, corruption checks, versions, usage |
 //! | `requests` | the methods of [`Server`] |
 //! | `stages` | the pipeline: raft, log, apply, backend, watch history |
-//! | `state` | the data and queues that all of them share |
-//! | `background` | low-priority threads, their pauses and their stop |
+//! | `state` | the data and queues that the layers above share |
+//! | `background` | low-priority threads, and how they are paused and stopped |
 
 mod background;
 mod boot;

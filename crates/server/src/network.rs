@@ -42,7 +42,8 @@ pub trait Network: Send + Sync + 'static {
     /// Adds a peer and connects to it, or updates the URLs of a known peer.
     fn set_peer(&self, id: MemberId, peer_urls: &[String]);
 
-    /// Closes the connections to a removed member. If it connects again, it is informed of its removal.
+    /// Closes the connections to a removed member. If that member connects again, the response says that it
+    /// was removed.
     fn remove_peer(&self, id: MemberId);
 
     /// Returns how long the peer has been continuously active, or `None` if no messages are arriving from it.
@@ -60,7 +61,7 @@ pub trait Network: Send + Sync + 'static {
     /// Asks whether the member's disk is nearly full: `GET /kelson/low-disk`. Go's etcd answers with an error.
     fn ask_low_disk(&self, url: &str, limit: Duration) -> Asked<bool>;
 
-    /// Asks for the member's maintenance: `GET /kelson/activity`. Go's etcd answers with an error.
+    /// Asks which maintenance the member runs or waits to run: `GET /kelson/activity`. Go's etcd answers with an error.
     fn ask_activity(&self, url: &str, limit: Duration) -> Asked<Activity>;
 
     /// Asks the leader to promote a learner, authorised by the client's `token`. Returns the new member list.
@@ -102,7 +103,7 @@ pub struct RemoteCluster {
 /// The versions of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemoteVersion {
-    /// The version of its binary.
+    /// The version of the member's binary.
     pub server: Version,
     /// The cluster version; `None` until it is decided.
     pub cluster: Option<Version>,

@@ -89,7 +89,7 @@ impl Dir<'_> {
             .map_err(io(format!("rename {}", replacement.display())))
     }
 
-    /// Defragments the file if its free space reaches `--bootstrap-defrag-threshold-megabytes`.
+    /// Defragments the database file if its free space reaches `--bootstrap-defrag-threshold-megabytes`.
     fn defragment_when_sparse(&self, db: Db) -> Result<Db> {
         let threshold = self.config.bootstrap_defrag_threshold_megabytes;
         if threshold == 0 {
@@ -108,7 +108,7 @@ impl Dir<'_> {
             backend::copy_to(self.disk.as_ref(), &db.begin_read(), &copy, &mut || ControlFlow::Continue(()));
         if let Err(error) = copied {
             tracing::warn!(%error, "failed to defragment the database file; continuing without");
-            // If this fails, the next start removes the copy.
+            // If the removal fails, the next start removes the copy.
             let _ = self.disk.remove_file(&copy);
             return Ok(db);
         }

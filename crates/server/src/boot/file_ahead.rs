@@ -1,12 +1,13 @@
 //! Handles a database file that is ahead of the WAL: the WAL ends too early, or ends in superseded entries.
 //!
-//! We only apply entries that are durable in the WAL. An etcd follower applies committed entries while it is
-//! still writing them (`server/etcdserver/raft.go`), so killing it can leave the file ahead. Other members
-//! committed those entries, so the file is treated like a snapshot from the leader.
+//! Kelson only applies entries that are durable in the WAL. An etcd follower applies committed entries while
+//! it is still writing them (`server/etcdserver/raft.go`), so killing that follower can leave the database
+//! file ahead. Other members committed those entries, so the file is treated like a snapshot from the leader.
 //!
-//! Our commits carry a signature where bbolt writes zeros. If a signed file is ahead, the WAL has lost
-//! entries, perhaps including later ones that the leader relies on. Such a member must not vote, so it
-//! refuses to start. It also refuses if there is no other voter.
+//! Kelson's commits to the database file carry a signature where bbolt writes zeros. If a signed file is
+//! ahead, the WAL has lost entries, perhaps including later ones that the leader relies on. Such a member
+//! must not vote, so it refuses to start. A member with an unsigned file that is ahead also refuses if there
+//! is no other voter.
 
 use bolt::Db;
 use disk::OpenMode;
@@ -19,7 +20,8 @@ use super::{BootError, Dir, LogState, Result, hole, io};
 use crate::stages::backend::restore;
 
 impl Dir<'_> {
-    /// Fails if the WAL has lost entries that were once synced. `repair` describes the bytes after its last record.
+    /// Fails if the WAL has lost entries that were once synced. `repair` describes the bytes after the WAL's
+    /// last readable record.
     pub(super) fn refuse_lost_entries(
         &self,
         db: &Db,
@@ -39,8 +41,8 @@ impl Dir<'_> {
             return Ok(());
         }
         let others_vote = cluster.members().any(|member| member.id != me && !member.is_learner);
-        // With `--force-new-cluster` no other member relies on the lost entries, and the file is the only
-        // data left.
+        // With `--force-new-cluster` no other member relies on the lost entries, and the database file is the
+        // only data left.
         let will_do = self.config.force_new_cluster || (others_vote && !tx.is_signed());
         if will_do && applied.term != Term::ZERO {
             return Ok(());
@@ -78,7 +80,7 @@ impl Dir<'_> {
         let file = self.disk.open(&self.db_path, OpenMode::ReadWrite);
         file.and_then(|file| file.sync_data()).map_err(io(format!("sync {}", self.db_path.display())))?;
         let conf_state = restore::conf_state_of(cluster);
-        // Compat: etcd starts from this file.
+        // Compat: etcd needs a `.snap` file to start from the snapshot record written below.
         SnapFile::new(applied, &conf_state, &v2_store::dump(cluster, applied.index))
             .save(self.disk.as_ref(), &self.snap_dir)
             .map_err(io(format!("save a .snap file in {}", self.snap_dir.display())))?;
@@ -86,7 +88,8 @@ impl Dir<'_> {
         // Votes are synced before they are sent, so this member has not voted in a term that the WAL lacks.
         let vote = log.hard_state.vote.filter(|_| log.hard_state.term >= term);
         let hard_state = HardState { term: log.hard_state.term.max(term), vote, commit: index };
-        // Write the hard state first: a snapshot record is valid only once the commit index covers it.
+        // Write the hard state first: a snapshot record is valid only once the commit index has reached the
+        // record's index.
         wal.append(Some(&hard_state), &[])?;
         let record = SnapshotRecord { index, term, conf_state: Some(conf_state) };
         wal.save_snapshot(&record)?;

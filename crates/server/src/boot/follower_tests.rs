@@ -1,5 +1,5 @@
-//! Drives the stages of an assembled follower turn by turn, including orders that otherwise occur only under
-//! load.
+//! Drives the stages of an assembled follower turn by turn, including orders of inputs that otherwise occur
+//! only under load.
 
 use std::sync::Arc;
 
@@ -135,7 +135,7 @@ fn a_snapshot_may_be_reported_applied_before_it_is_reported_durable() {
     assert_eq!(follower.stages.raft.node().basic_status().applied, SNAPSHOT);
 }
 
-/// As the leader this member would replicate them, and etcd 3.7 panics on them.
+/// As the leader this member would replicate the v2 requests in its log, and etcd 3.7 panics on them.
 #[test]
 fn requests_of_the_v2_api_are_forgotten_once_no_member_of_3_5_is_left() {
     let mut follower = Follower::new();

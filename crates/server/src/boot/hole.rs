@@ -1,17 +1,18 @@
 //! Decides whether the bytes after the last readable record of the WAL may be cut off.
 //!
-//! After a power cut, every member may have a hole in its last write, with intact records after it. Nothing in that
-//! write was acknowledged, so it is cut off. A damaged sector looks the same, but cutting there would drop
-//! acknowledged entries. So the member refuses to start if there is evidence that the hole was once synced:
+//! After a power cut, every member may have a hole in its last write, with intact records after it. Nothing
+//! in that write was acknowledged, so the WAL is cut at the hole. A damaged sector looks the same, but
+//! cutting there would drop acknowledged entries. So the member refuses to start if there is evidence that
+//! the hole was once synced:
 //!
 //! | evidence | holds for |
 //! |---|---|
-//! | the database file has applied an entry after the hole | a file that Kelson wrote last, or a lone member ([`super::file_ahead`]) |
+//! | the database file has applied an entry after the hole | a file that Kelson wrote last, or a sole voter ([`super::file_ahead`]) |
 //! | the same, and the later records come from several of etcd's writes | a file that etcd wrote last |
-//! | a later record commits an entry after the hole | a lone member, which commits only synced entries |
+//! | a later record commits an entry after the hole | a sole voter, which commits only synced entries |
 //! | a snapshot record and a further record follow the hole | every member |
 //!
-//! The number of later records is no evidence, because one write can hold any number of entries and states.
+//! The number of later records is no evidence, because one write can hold any number of entries and hard states.
 
 use membership::{Cluster, MemberId};
 use raft::{ConfChangeV2, Index};
@@ -27,7 +28,8 @@ pub(super) fn damage(repair: &Repair, evidence: Evidence) -> BootError {
     BootError::Wal(wal::Error::Corrupt { path, offset, damage: Damage::Hole(evidence) })
 }
 
-/// Returns the evidence in the records after a hole. `cluster` and `applied` come from the database file.
+/// Returns the evidence, in the records after a hole, that the hole was once synced. `cluster` and `applied`
+/// come from the database file.
 pub(super) fn evidence(
     later: &LaterRecords,
     log: &LogState,
@@ -35,8 +37,9 @@ pub(super) fn evidence(
     cluster: &Cluster,
     applied: Applied,
 ) -> Option<Evidence> {
-    // Only etcd applies entries before it has synced them, and each of its writes ends at the first state that
-    // follows an entry.
+    // Only etcd applies entries before it has synced them, and each of its writes ends at the first hard
+    // state that follows an entry. So a hard state between entries shows a further write, which began after
+    // the earlier one was synced.
     if applied.index > log.last_index() && later.has_state_between_entries {
         return Some(Evidence::Applied(applied.index));
     }
@@ -56,7 +59,7 @@ fn is_lone(log: &LogState, me: MemberId, cluster: &Cluster, applied: Index) -> b
         match ConfChangeV2::from_entry(entry) {
             Ok(None) => {}
             Ok(Some(change)) if entry.index <= log.hard_state.commit => match conf_state.after(&change) {
-                // The apply stage may have rejected a removal.
+                // The apply stage may have rejected a removal, so the removal of a voter leaves the voters uncertain.
                 Ok(next) if next.voters.len() >= conf_state.voters.len() => conf_state = next,
                 _ => return false,
             },

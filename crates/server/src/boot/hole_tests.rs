@@ -36,14 +36,14 @@ fn state(commit: u64) -> HardState {
     HardState { term: Term(2), vote: None, commit: Index(commit) }
 }
 
-/// Appends each entry with a state that commits the entry before it, as a busy member does.
+/// Appends each entry with a hard state that commits the entry before it, as a busy member does.
 fn append_one_by_one(wal: &mut Wal) {
     for index in wal.last_index().0 + 1..=LAST {
         wal.append(Some(&state(index - 1)), &[entry(index)]).unwrap();
     }
 }
 
-/// Appends all entries with one state.
+/// Appends all entries with one hard state.
 fn append_at_once(wal: &mut Wal, commit: u64) {
     let entries: Vec<_> = (wal.last_index().0 + 1..=LAST).map(entry).collect();
     wal.append(Some(&state(commit)), &entries).unwrap();
@@ -83,7 +83,8 @@ impl Site {
         boot(&self.config, &environment, runtime.handle())
     }
 
-    /// Commits to the database file. A signature is never removed, so etcd's commit goes to a new file.
+    /// Commits to the database file. The file is created anew, because a signed file stays signed, and the test needs
+    /// an unsigned file for etcd.
     fn commit(&self, writer: Writer, writes: impl IntoIterator<Item = Write>) {
         let path = self.config.snap_dir().join("db");
         self.disk.remove_file(&path).unwrap();

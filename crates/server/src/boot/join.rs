@@ -15,7 +15,7 @@ use crate::network::{AskError, RemoteCluster, RemoteVersion};
 /// How long the running members have to answer. Source: etcd `server/etcdserver/cluster_util.go`.
 const ASK_LIMIT: Duration = Duration::from_secs(10);
 
-/// How long each member has to answer once the first answer did not match.
+/// How long each member has to answer when it is asked because the first member list did not match `--initial-cluster`.
 const SECOND_ASK_LIMIT: Duration = Duration::from_secs(2);
 
 /// The oldest cluster version that this release can join.
@@ -81,8 +81,8 @@ impl Dir<'_> {
         Err(last)
     }
 
-    /// Checks that this release supports the cluster's version. During a downgrade that may be one minor
-    /// release higher.
+    /// Checks that this release supports the cluster's version. During a downgrade the cluster's version may
+    /// be one minor release above this release.
     fn must_be_compatible(&self, remote: &RemoteCluster, me: MemberId) -> Result<()> {
         let own: Version = RELEASE.parse().expect("`RELEASE` is a valid version");
         let mut own = own.without_patch();
@@ -108,10 +108,10 @@ impl Dir<'_> {
 }
 
 /// Returns `first`, unless it does not match `--initial-cluster` and one of the `others` does. Right after
-/// `member add`, a lagging member may not know this one yet.
+/// `member add`, a lagging member may not know the joining member yet.
 ///
-/// Another answer counts only if it lists this member as never started. Otherwise it may itself be outdated, and
-/// offer the id of a member that was removed.
+/// Another answer counts only if it lists the joining member as never started. Otherwise that answer may be
+/// outdated too, and offer the id of a member that was removed.
 fn choose_answer(
     own_name: &str,
     named: &[Member],

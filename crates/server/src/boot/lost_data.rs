@@ -1,9 +1,10 @@
-//! Refuses a start while the data directory is marked as having lost data, and finds the [`Origin`] of the log.
+//! Refuses a start while the data directory is marked as having lost data, and finds the [`Origin`] of the
+//! log. The mark is the file `member/lost-data`.
 //!
 //! | start | the mark is obsolete if |
 //! |---|---|
-//! | without a log | the member has another id now, or all peers that answer have begun anew too |
-//! | with a log | the log was missing when the mark was made, the log comes from a restore, or `--force-new-cluster` is new |
+//! | without a log | the member has another id now, or all peers that answer list the member as not started |
+//! | with a log | the log was missing when the mark was made, the log comes from a restore, or `--force-new-cluster` was set after the mark was made |
 
 use std::path::{Path, PathBuf};
 
@@ -32,7 +33,7 @@ impl Dir<'_> {
         error
     }
 
-    /// Checks that `me` may begin a new log, and removes the files that describe an earlier one.
+    /// Checks that `me` may begin a new log, and removes the files that describe an earlier log.
     pub(super) fn admit_new_log(&self, me: MemberId) -> Result<()> {
         self.check_mark(|mark| mark.member != me)?;
         self.remove_if_present(&self.reset_path())
@@ -68,7 +69,7 @@ impl Dir<'_> {
         Ok(if is_complete { Origin::EmptyDirectory } else { Origin::Unknown })
     }
 
-    /// Removes an obsolete mark, and fails on any other.
+    /// Removes an obsolete mark, and fails if there is a mark that still holds or is incomplete.
     fn check_mark(&self, is_obsolete: impl FnOnce(&Mark) -> bool) -> Result<()> {
         let path = self.config.lost_data_mark();
         if !self.exists(&path)? {
@@ -94,7 +95,8 @@ impl Dir<'_> {
         self.config.member_dir().join("restored-or-forced")
     }
 
-    /// Only logs a failure, so that a full disk does not prevent a recovery.
+    /// Creates the file that records a restore or a forced start. Only logs a failure, so that a full disk
+    /// does not prevent a recovery.
     fn record_reset(&self) {
         let path = self.reset_path();
         let made = self.disk.open(&path, OpenMode::Create).and_then(|file| file.sync_data());

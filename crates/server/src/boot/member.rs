@@ -106,8 +106,8 @@ impl Stages {
         runtime: &Handle,
     ) -> Result<(Server, Stages), BootError> {
         let mut booted = super::boot(&config, &environment, runtime)?;
-        // These queues need no bound: proposals and peer messages are limited on entry, and other inputs come
-        // once per batch, read round or write.
+        // These queues need no bound: proposals and peer messages are limited before they are queued, and
+        // other inputs come once per batch, read round or write.
         let (to_raft, raft_inputs) = inlet();
         let (to_log, log_inputs) = inlet();
         let (to_apply, apply_inputs) = inlet();
@@ -232,7 +232,8 @@ impl Member {
         shared.local.stop_with(StopReason::Asked);
         self.tasks.abort_all();
         drop(std::mem::take(&mut self.workers));
-        // Join each stage before stopping the next, so that the next still processes its last output.
+        // Join each stage before stopping the next, so that the next stage still processes the last output of
+        // the stage before it.
         shared.consensus.to_raft.send(RaftInput::Stop).ok();
         self.join("raft");
         self.to_log.send(LogInput::Stop).ok();
@@ -326,7 +327,7 @@ fn share(
     let Environment { disk, network, metrics, clock, log: _ } = environment;
     let Inlets { to_raft, batches_to_backend, to_backend, to_watch_history } = inlets;
     let views = booted.state.store.cell().clone();
-    // One queued wake-up is enough, because the stage works until no watcher needs history.
+    // One queued wake-up is enough, because the watch history stage works until no watcher needs history.
     let wake = move || {
         to_watch_history.try_send(WatchHistoryInput::CatchUp).ok();
     };

@@ -7,10 +7,10 @@
 //! | absent or unborn | absent, unborn or empty | a new member, of a new cluster ([`new_cluster`]) or of a running one ([`join`]); leftovers of an interrupted first start are discarded |
 //! | absent or unborn | holds applied entries | refused: the log of this member is missing |
 //! | present, from its first entry | absent or unborn | the file is rebuilt from the log |
-//! | present, from a snapshot on | older than the snapshot | `<index>.snap.db` replaces it; refused if that is missing |
+//! | present, from a snapshot on | older than the snapshot | `<index>.snap.db` replaces the database file; refused if there is no such snapshot file |
 //! | present | as new as the snapshot or newer | the log's entries are replayed ([`restart`]) |
-//! | present, too short | ahead of the WAL | treated as a snapshot if etcd wrote it last and others vote, or with `--force-new-cluster`; else refused ([`file_ahead`]) |
-//! | present, with a torn write or a hole | any | cut off once the start is certain; refused if the hole was once synced ([`hole`]) |
+//! | present, too short | ahead of the WAL | the file is treated as a snapshot if etcd wrote it last and the cluster has another voter, or with `--force-new-cluster`; else refused ([`file_ahead`]) |
+//! | present, with a torn write or a hole | any | the log is cut there once all other checks have passed; refused if the hole was once synced ([`hole`]) |
 //! | present | any, with `--force-new-cluster` | as above, then all other members are removed ([`restart`]) |
 //!
 //! A directory that is marked as having lost data is refused ([`lost_data`]).
@@ -61,9 +61,9 @@ use crate::state::lost_data::Origin;
 /// proposals get "too many requests".
 const UNCOMMITTED_BYTES_MAX: u64 = 256 << 20;
 
-/// Limit on the bytes in flight to one follower; etcd limits only the number of messages. Without it, a
-/// follower would get all entries since its snapshot at once, and traffic to the others would wait for the
-/// sending thread.
+/// Limit on the bytes in flight to one follower; etcd limits only the number of messages. Without a limit on
+/// bytes, a follower would get all entries since its snapshot at once, and traffic to the other followers
+/// would wait for the sending thread.
 const INFLIGHT_BYTES_MAX: u64 = 2 << 20;
 
 /// Everything a member starts with.
@@ -100,7 +100,7 @@ pub enum BootError {
     Config(String),
     /// The data directory is empty, but the cluster has seen this member run before.
     AlreadyBootstrapped(MemberId),
-    /// An earlier start has marked the data directory. The cluster lists the member as `listed_as`.
+    /// An earlier start has marked the data directory as having lost data. The cluster lists the member as `listed_as`.
     LostData {
         listed_as: Option<MemberId>,
         evidence: String,
@@ -172,7 +172,7 @@ pub fn boot(config: &Config, environment: &Environment, runtime: &Handle) -> Res
         Presence::Absent => dir.start_first(),
         Presence::Unborn if dir.is_of_joined_member()? => dir.restart(),
         Presence::Unborn => {
-            // Check before discarding the WAL, which an operator would need to investigate.
+            // Check before discarding the WAL: if the start is refused, the operator needs the WAL to find the cause.
             dir.refuse_file_without_log()?;
             tracing::warn!(
                 wal_dir = %dir.wal_dir.display(),
@@ -326,7 +326,7 @@ impl Dir<'_> {
         })
     }
 
-    /// Checks `--max-learners`. Compat: it also applies to the existing members at start (etcd
+    /// Checks `--max-learners`. Compat: the limit also applies to the existing members at start (etcd
     /// `server/etcdserver/bootstrap.go`).
     fn refuse_too_many_learners<'m>(&self, members: impl Iterator<Item = &'m Member>) -> Result<()> {
         if members.filter(|member| member.is_learner).count() <= self.config.max_learners {
@@ -383,8 +383,8 @@ impl LogState {
         self.entries.last().map_or(snapshot, |entry| entry.index)
     }
 
-    /// Returns whether the log reaches the applied entry, and does not hold one of an earlier term at that
-    /// index.
+    /// Returns whether the log reaches the applied entry, and does not hold an entry of an earlier term at
+    /// that index.
     fn reaches(&self, applied: Applied) -> bool {
         // Not `!=`, because a file last written by etcd 3.4 may carry a stale term.
         let is_overruled = self.term_at(applied.index).is_some_and(|term| term < applied.term);
@@ -402,7 +402,7 @@ impl LogState {
     }
 
     /// Returns the hard state with a commit index of at least `applied`. A change of only the commit index is
-    /// not synced, so a crash may have lost it.
+    /// not synced, so after a crash the WAL's commit index may be below `applied`.
     fn hard_state_covering(&self, applied: Applied) -> HardState {
         HardState { commit: self.hard_state.commit.max(applied.index), ..self.hard_state }
     }

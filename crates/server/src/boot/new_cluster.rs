@@ -11,7 +11,7 @@ use storage::first_entries;
 use super::database::FileAge;
 use super::{BootError, Booted, Dir, LogState, Result};
 
-/// Timeout for asking another member whether this one has started before.
+/// Timeout for asking another member whether the starting member has run before.
 /// Source: etcd `server/etcdserver/config.go`, `BootstrapTimeoutEffective`.
 pub(super) const ASK_LIMIT: Duration = Duration::from_secs(1);
 
@@ -57,8 +57,8 @@ impl Dir<'_> {
             .map_err(|error| BootError::Config(error.to_string()))
     }
 
-    /// Fails if the database file has applied entries. Entries reach the WAL first, so the WAL must have been
-    /// lost.
+    /// Fails if the database file has applied entries, although the member has no WAL. Entries reach the WAL
+    /// before the database file, so the WAL must have been lost.
     pub(super) fn refuse_file_without_log(&self) -> Result<()> {
         if !self.exists(&self.db_path)? {
             return Ok(());

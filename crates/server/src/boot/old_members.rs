@@ -7,8 +7,8 @@
 //! - Until 3.5.26, removed members may remain.
 //! - Before 3.5.20, records were never updated with names, client URLs or new peer URLs.
 //!
-//! Raft's configuration in the WAL corrects the first two. The v2 store in the `.snap` file and the entries
-//! after it correct the third.
+//! Raft's configuration in the WAL corrects the first two defects. The v2 store in the `.snap` file and the
+//! entries after that snapshot correct the third.
 
 use std::path::Path;
 
@@ -24,7 +24,7 @@ use crate::stages::apply::old_members::{MEMBERS_ARE_RELIABLE, V2_STORE_ENDS, con
 use crate::stages::backend::restore;
 
 impl Dir<'_> {
-    /// Returns the members in the `.snap` file of the log's snapshot, or none if it cannot be read.
+    /// Returns the members in the `.snap` file of the log's snapshot, or no members if that file cannot be read.
     pub(super) fn members_of_snapshot(&self, log: &LogState) -> Vec<Member> {
         let Some(record) = &log.snapshot else { return Vec::new() };
         let id = EntryId::new(record.term, record.index);
@@ -169,7 +169,7 @@ mod tests {
         let mut tx = db.begin_write().unwrap();
         let buckets = Buckets::open(&mut tx).unwrap();
         let mut cluster = Cluster::default();
-        // 2 was promoted since, and 3 has left.
+        // According to the log, member 2 was promoted since, and member 3 has left.
         let added = [member(1, false), member(2, true), member(3, false), member(4, true)];
         let mut writes: Vec<Write> = Vec::new();
         for member in added {

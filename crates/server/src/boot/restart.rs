@@ -13,8 +13,8 @@ use super::database::FileAge;
 use super::{BootError, Booted, Dir, LogState, Result, old_members};
 use crate::stages::backend::restore;
 
-/// The term of a snapshot written by `etcdutl snapshot restore`. In other logs this term only adds the first
-/// members.
+/// The term of a snapshot written by `etcdutl snapshot restore`. In a log that was not restored, this term
+/// holds only the entries that add the initial members.
 pub(super) const RESTORED: Term = Term(1);
 
 impl Dir<'_> {
@@ -59,7 +59,8 @@ impl Dir<'_> {
             );
         }
         self.continue_from_file(&mut wal, restored.applied, &mut log, &restored.state.cluster)?;
-        // Save only now: this commit signs the file, which would change the decision above.
+        // Save the corrections only now that the WAL reaches the database file. Their commit signs the file,
+        // and `refuse_lost_entries` rejects a signed file that is ahead of the WAL.
         old_members::save(&db, &self.db_path, &corrections)?;
         if self.config.force_new_cluster {
             self.force_new_cluster(&mut wal, &db, &mut log, me, ClusterId(metadata.cluster_id))?;
@@ -72,10 +73,11 @@ impl Dir<'_> {
         Ok(Booted { origin, ..booted })
     }
 
-    /// Returns the newest snapshot record that the database file or a received file covers.
+    /// Returns the newest snapshot record whose state is in the database file or in a snapshot file received
+    /// from the leader.
     ///
-    /// After an interrupted run the newest record may have no file. An earlier one is used then, which works
-    /// if the WAL still has the entries after it.
+    /// After an interrupted run neither file may hold the state of the newest record. An earlier record is
+    /// used then, which works if the WAL still has the entries after that record.
     fn newest_usable_snapshot(&self, mut snapshots: Vec<SnapshotRecord>) -> Result<Option<SnapshotRecord>> {
         snapshots.sort_by_key(|record| record.index);
         let Some(newest) = snapshots.last().map(|record| record.index) else { return Ok(None) };
@@ -91,8 +93,8 @@ impl Dir<'_> {
                 }
                 return Ok(Some(record));
             }
-            // A restored member cannot fall back further, because its log has no entries for the restored
-            // keys.
+            // A restored member cannot fall back to a record before the restore, because its log has no
+            // entries for the restored keys.
             if record.term == RESTORED {
                 break;
             }
@@ -185,7 +187,8 @@ impl Dir<'_> {
         Ok(())
     }
 
-    /// Opens the database file. If it is older than `snapshot`, the received snapshot file replaces it.
+    /// Opens the database file. If its applied index is below `snapshot`, first replaces it with the snapshot
+    /// file received from the leader.
     fn open_db_for(&self, snapshot: Index) -> Result<Db> {
         // Without a snapshot the WAL is complete, so the database file can be rebuilt from it.
         let age = if snapshot == Index::ZERO { FileAge::MayBeUnborn } else { FileAge::Old };

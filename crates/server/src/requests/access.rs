@@ -61,7 +61,8 @@ impl Server {
         self.shared.accounts.tokens.caller(token, revision, &self.shared.local.clock).ok_or(UNKNOWN)
     }
 
-    /// Waits until `index` is applied. A client may present a token before this member has applied its entry.
+    /// Waits until `index` is applied. A client may present a token before this member has applied the entry
+    /// that created the token.
     async fn wait_for_index(&self, index: Index) -> Result<(), Error> {
         let shared = &self.shared;
         if shared.consensus.raft.applied() >= index {

@@ -1,6 +1,6 @@
 //! Derives conditions from the member's own state: its leader, alarms, members and disks.
 //!
-//! `peer` reports the conditions of the other members, and `etcd` those of the certificates.
+//! The crate `peer` reports the conditions about other members, and the crate `etcd` those about certificates.
 
 use std::path::Path;
 use std::time::Duration;
@@ -113,7 +113,7 @@ impl Server {
             .with("reachable", format!("{} of {} voters", reachable.len(), reachable.len() + missing.len()))
             .with("missing", names);
         if let Some(cause) = cause {
-            // As a list, a new cause is logged without waiting for the next repetition.
+            // The cause is given as a list, because a condition whose lists change is logged again early.
             condition = condition.with("caused-by", vec![cause.message()]);
         }
         Some(condition.aged(age))
@@ -190,7 +190,7 @@ impl Server {
     }
 }
 
-/// Returns the way back to a quorum. `names` has one entry for each of the `missing` voters.
+/// Returns the advice for regaining a quorum. `names` has one entry for each of the `missing` voters.
 fn quorum_help(reachable: usize, missing: &[&Member], names: &[String], data: Data) -> String {
     let quorum = (reachable + missing.len()) / 2 + 1;
     let to_start = match (quorum.saturating_sub(reachable), missing) {

@@ -1,4 +1,4 @@
-//! Requests that validate, enable and cancel a downgrade. `tasks/cluster_version.rs` carries it out.
+//! Requests that validate, enable and cancel a downgrade. `tasks/cluster_version.rs` carries the downgrade out.
 
 use apply::{Command, Outcome};
 use membership::Version;
@@ -16,12 +16,12 @@ impl Server {
     }
 
     /// Checks that the cluster can be downgraded to `target` (`X.Y` or a full version). Returns the current
-    /// version.
+    /// cluster version.
     pub async fn downgrade_validate(&self, target: &str) -> Result<Version, Error> {
         self.checked_downgrade(target).await.map(|(present, _)| present)
     }
 
-    /// Starts a downgrade to `target`. Returns the cluster version before it.
+    /// Starts a downgrade to `target`. Returns the cluster version before the downgrade.
     pub async fn downgrade_enable(&self, target: &str) -> Result<Version, Error> {
         let (present, target) = self.checked_downgrade(target).await?;
         self.set_downgrade(true, target.to_string()).await?;

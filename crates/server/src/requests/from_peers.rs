@@ -20,11 +20,11 @@ use crate::state::inputs::RaftInput;
 use crate::state::metrics::DiskMetrics;
 
 /// Messages from peers are dropped while raft's queue holds this many inputs. Raft tolerates the loss.
-/// Source: etcd `server/etcdserver/api/rafthttp/peer.go`, which has as many for proposals.
+/// Source: etcd `server/etcdserver/api/rafthttp/peer.go`, whose queue of proposals has the same size.
 const INBOX_MAX: usize = 4096;
 
-/// Up to this many queued inputs, the receiving thread runs the raft stage itself instead of waking its
-/// thread.
+/// Up to this many queued inputs, the receiving thread runs the raft stage itself instead of waking the
+/// stage's thread.
 const STEPPED_HERE_MAX: usize = 8;
 
 /// A received snapshot is synced in pieces of this size. A WAL on the same disk stalls for the length of each
@@ -35,13 +35,13 @@ const SYNC_BYTES: u64 = 1 << 20;
 /// Why a raft message was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReceiveError {
-    /// Its sender was removed from the cluster.
+    /// The sender was removed from the cluster.
     SenderRemoved,
-    /// It is for another member.
+    /// The message is addressed to another member.
     NotForThisMember,
-    /// Its type is only valid within a member.
+    /// The message has a type that a member only sends to itself.
     Local,
-    /// It proposes a malformed entry.
+    /// The message proposes a malformed entry.
     Unapplicable,
     /// The queue of the raft stage is full.
     Full,
@@ -78,8 +78,8 @@ impl Server {
             .map_err(|_| ReceiveError::Stopped)
     }
 
-    /// Lets raft process the queued messages. A few are processed on this thread, because a wake-up costs
-    /// more.
+    /// Lets raft process the queued messages. A few are processed on this thread, because waking the raft
+    /// stage's thread would cost more.
     pub fn step_received(&self) {
         match self.shared.consensus.to_raft.len() {
             0 => {}
@@ -128,7 +128,7 @@ impl Server {
         self.send_to_raft(RaftInput::ConnectionLost { id, loss }).ok();
     }
 
-    /// Stops this member because a peer reports that it was removed from the cluster.
+    /// Stops this member because a peer reports that this member was removed from the cluster.
     pub fn report_removed(&self) {
         self.shared.local.stop_as_removed();
     }
@@ -158,8 +158,9 @@ impl Server {
     }
 }
 
-/// Writes an incoming snapshot to `tmp<index>` and renames it to `<index>.snap.db` once it is durable. The
-/// installation and a restart look for that name. Dropping the writer earlier deletes the file.
+/// Writes an incoming snapshot to `tmp<index>-<n>` and renames it to `<index>.snap.db` once it is durable.
+/// The installation and a restart look for that name. Dropping the writer before [`SnapshotWriter::finish`]
+/// deletes the temporary file.
 pub struct SnapshotWriter {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -256,7 +257,7 @@ impl SnapshotWriter {
 impl Drop for SnapshotWriter {
     fn drop(&mut self) {
         if !self.is_finished {
-            // If this fails, the next start removes the file.
+            // If the removal fails, the next start removes the file.
             self.disk.remove_file(&self.unfinished).ok();
         }
     }

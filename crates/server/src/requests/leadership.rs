@@ -36,7 +36,7 @@ impl Server {
     }
 
     /// Works like [`Server::ensure_leadership`], but accepts a confirmation up to three heartbeats old. That
-    /// is safe because a new leader extends every lease by more.
+    /// is safe for keep-alives, because a new leader extends every lease by more than three heartbeats.
     pub(crate) async fn ensure_recent_leadership(&self) -> Result<(), Error> {
         let shared = &self.shared;
         let oldest = shared.local.clock.elapsed().saturating_sub(3 * shared.local.config.heartbeat_interval);
@@ -123,7 +123,7 @@ impl Server {
         reached > voters / 2
     }
 
-    /// Tries to transfer leadership before this member stops, so that the others need not wait for an
+    /// Tries to transfer leadership before this member stops, so that the other members need not wait for an
     /// election timeout.
     pub async fn hand_over(&self) {
         let skipped = if !self.is_leader() {

@@ -1,5 +1,5 @@
 //! Lease requests. Grants and revokes go through the log. Only the leader tracks expiry, so other members
-//! forward keep-alives and time-to-live requests to it.
+//! forward keep-alives and time-to-live requests to the leader.
 
 use std::time::Duration;
 
@@ -129,7 +129,7 @@ impl Server {
                 .with_lock(|lessor| lessor.renew(id, self.shared.local.clock.now()))
                 .await;
             match renewed {
-                // The lease may be revoked during this wait, so it is renewed again afterwards.
+                // The lease may be revoked while its checkpoint is cleared, so the loop renews it again afterwards.
                 Ok(renewed) if renewed.clear_checkpoint && !has_cleared_checkpoint => {
                     self.clear_checkpoint(id).await?;
                     has_cleared_checkpoint = true;
@@ -155,8 +155,8 @@ impl Server {
 
     /// Confirms with a quorum that a lease does not exist.
     ///
-    /// "No such lease" ends a client's session. An isolated leader, ours or etcd's, does not know the leases that its
-    /// successor has granted, so its own state is not enough for that answer.
+    /// "No such lease" ends a client's session. An isolated leader, Kelson's or etcd's, does not know the
+    /// leases that its successor has granted, so a leader's own state is not enough for that answer.
     ///
     /// # Errors
     /// [`Error::NotPrimaryLessor`] if no quorum answers or the leader changes; the caller then retries.
@@ -207,7 +207,7 @@ impl Server {
         let asked = |url: &str, limit| self.shared.local.network.ask_lease_times(url, request.clone(), limit);
         let answer = match self.ask_leader(leader, deadline, asked).await {
             Ok(answer) => {
-                // A key takes three bytes or more.
+                // An encoded key takes three bytes or more, so the length bounds the number of keys to decode.
                 let is_long = answer.len() > 3 * INLINE_ITEMS_MAX;
                 match offload_if(is_long, || LeaseTimeToLiveResponse::decode(answer)).await {
                     Ok(decoded) => decoded.map_err(|error| error.to_string()),
@@ -296,7 +296,7 @@ impl Server {
             let limit = deadline.saturating_duration_since(Instant::now());
             let mut leaders = self.leader();
             let other = leaders.wait_for(|known| *known != Some(leader.id));
-            // Stop waiting if the leader changes, because the old one may be down.
+            // Stop waiting if the leader changes, because the old leader may be down.
             let asked = tokio::select! {
                 asked = ask(url, limit) => asked,
                 _ = other => return Err(AskError::Unreachable("the leader changed".to_owned())),
@@ -337,7 +337,7 @@ impl Server {
         let list = move |lessor: &mut Lessor| lessor.leases(shared.local.clock.now());
         if self.shared.store.lessor.with_lock(|lessor| lessor.len()).await > INLINE_ITEMS_MAX {
             let (shared, list) = (self.shared.clone(), list.clone());
-            // This fails only while the runtime shuts down.
+            // Offloading fails only while the runtime shuts down.
             if let Ok(leases) = offload_if(true, move || list(&mut shared.store.lessor.lock())).await {
                 return leases;
             }

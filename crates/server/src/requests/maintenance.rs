@@ -41,10 +41,11 @@ impl Server {
         }
     }
 
-    /// Rewrites the file without its free pages, once the compactions acknowledged before this call have finished.
-    /// The member keeps serving meanwhile.
+    /// Rewrites the database file without its free pages, once the compactions acknowledged before this call
+    /// have finished. The member keeps serving meanwhile.
     pub async fn defragment(&self) -> Result<(), Error> {
-        // Another member may have acknowledged the compaction. A member without a quorum defragments anyway.
+        // Catch up first, because another member may have acknowledged a compaction that this member has not
+        // applied yet. A member without a quorum defragments anyway.
         if !self.shared.consensus.is_alone() && self.shared.consensus.raft.leader().is_some() {
             self.read_index(Until::Applied).await.ok();
         }
@@ -87,7 +88,7 @@ impl Server {
     }
 }
 
-/// Hashes the keys of `view`, unless a compaction at that revision has left its hash.
+/// Hashes the keys of `view` up to `at`, or returns the hash that a compaction at that revision has computed.
 fn hash_kv(shared: &Shared, view: &View, at: Option<Revision>) -> Result<HashKvAnswer, Error> {
     let kept = at.and_then(|at| shared.store.compaction_hashes.lock().get(at));
     let read_at = at.map_or(ReadAt::Latest, ReadAt::Revision);

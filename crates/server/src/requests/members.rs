@@ -49,7 +49,7 @@ impl Server {
         Ok(self.shared.consensus.cluster.load().members().cloned().collect())
     }
 
-    /// Adds a member that has not started yet. Returns it and the new member list.
+    /// Adds a member that has not started yet. Returns that member and the new member list.
     pub async fn member_add(
         &self,
         peer_urls: &[String],
@@ -143,8 +143,8 @@ impl Server {
 
     /// Replaces a member's peer URLs. Returns the new member list.
     pub async fn member_update(&self, id: MemberId, peer_urls: &[String]) -> Result<Vec<Member>, Error> {
-        // etcd members would store an empty list, and exit on applying a malformed URL. Compat: the URLs are
-        // not sorted.
+        // Check the URLs before proposing them, because etcd members would store an empty list, and exit on
+        // applying a malformed URL. Compat: the URLs are not sorted.
         let peer_urls = well_formed(peer_urls)?;
         let member = Member { id, peer_urls, is_learner: false, attributes: Attributes::default() };
         let context = MemberChange::context(&member).into();
@@ -229,7 +229,7 @@ impl Server {
         // `None` means that this member no longer leads, or that raft does not know the learner yet.
         let matched = matched.await.map_err(|_| Error::Stopped)?.ok_or(Error::LearnerNotReady)?;
         let has_caught_up = matched.follower.0 as f64 >= matched.leader.0 as f64 * READY_SHARE;
-        // Compat: in this order, so that a voter that never started is reported as out of sync.
+        // Compat: progress is checked before the role, so that a voter that never started is reported as out of sync.
         match (has_caught_up, member.is_learner) {
             (false, _) => Err(Error::LearnerNotReady),
             (true, false) => Err(Error::MemberNotLearner),

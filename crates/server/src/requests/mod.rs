@@ -1,4 +1,4 @@
-//! The methods of [`server::Server`], which `api` and `peer` call. Its doc lists the files.
+//! The methods of [`server::Server`], which `api` and `peer` call. The doc of `Server` lists the files.
 
 pub mod access;
 mod diagnosis;

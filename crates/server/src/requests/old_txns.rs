@@ -1,9 +1,9 @@
 //! Keeps transactions out of the log that members of etcd 3.6 and older would apply differently.
 //!
-//! Compat: such a member drops the top-level ranges of a transaction that it did not propose, before any check
-//! (etcd 3.6 `server/etcdserver/server.go`, `removeNeedlessRangeReqs`). If one of those ranges makes the transaction
-//! fail, the old member applies the writes while all others reject them, and the cluster diverges for good.
-//! docs/mixed-clusters.md lists the cases that this check cannot prevent.
+//! Compat: such a member drops the top-level ranges of a transaction that it did not propose, before any
+//! check (etcd 3.6 `server/etcdserver/server.go`, `removeNeedlessRangeReqs`). If one of those ranges makes
+//! the transaction fail, the old member applies the writes while all other members reject them, and the
+//! cluster diverges for good. docs/mixed-clusters.md lists the cases that this check cannot prevent.
 
 use membership::Version;
 use proto::etcdserverpb::request_op::Request;
@@ -12,7 +12,7 @@ use proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
 use crate::error::Error;
 use crate::requests::server::Server;
 
-/// The first release in which every member checks the ranges.
+/// The first release in which every member checks the ranges of a transaction that it did not propose.
 const RANGES_ARE_CHECKED: Version = Version::new(3, 7);
 
 impl Server {

@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::state::passwords::{Passwords, random};
 
 impl Passwords {
-    /// Hashes a password with a new salt. Returns `None` if it is too long.
+    /// Hashes a password with a new salt. Returns `None` if the password is too long.
     pub async fn hash(&self, password: String, cost: Cost) -> Result<Option<String>, Error> {
         let salt = random();
         self.work(move || password::hash(&password, cost, salt)).await
@@ -32,7 +32,7 @@ impl Passwords {
         let _place = self.waiting.try_acquire().map_err(|_| Error::TooManyRequests)?;
         let processor = self.working.clone().acquire_owned().await.map_err(|_| Error::Stopped)?;
         let work = move || {
-            // The thread holds the permit, because it keeps running if the caller is cancelled.
+            // The hashing thread holds the permit, because the thread keeps running if the caller is cancelled.
             let _processor = processor;
             work()
         };

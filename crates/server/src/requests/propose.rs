@@ -17,7 +17,7 @@ use crate::state::shared::Shared;
 /// Source: etcd `server/etcdserver/v3_server.go`.
 const APPLY_GAP_MAX: u64 = 5_000;
 
-/// Limit on pending proposals. Further ones get "too many requests".
+/// Limit on pending proposals. Further proposals get "too many requests".
 const PROPOSALS_MAX: usize = 50_000;
 
 impl Server {
@@ -50,7 +50,7 @@ impl Server {
             return Err(Error::RequestTooLarge);
         }
         let result = self.propose_as(id, proposal(data)).await;
-        // Compat: a request that was replicated and then rejected by the store counts as a success.
+        // Compat: a request that was replicated and then rejected by the store counts as a success in the metric.
         let success = if result.as_ref().err().is_none_or(Error::is_outcome) { "true" } else { "false" };
         let duration = started.elapsed().as_secs_f64();
         shared.local.metrics.server.request_duration.with_label_values(&[name, success]).observe(duration);

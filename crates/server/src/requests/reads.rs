@@ -54,8 +54,8 @@ impl Server {
         &self.shared.store.hub
     }
 
-    /// Warns if a request exceeded `--warning-apply-duration` while it was read. Only then is `describe` called,
-    /// which returns the request and the response as text.
+    /// Warns if a request exceeded `--warning-apply-duration` while it was read. `describe` returns the
+    /// request and the response as text, and is called only for a slow request.
     pub fn warn_when_slow(&self, took: Duration, prefix: &str, describe: impl FnOnce() -> (String, String)) {
         self.shared.local.warn_when_slow(took, prefix, || {
             let (request, response) = describe();
@@ -69,8 +69,9 @@ impl Server {
         let (waiter, answered) = ReadWaiter::new(until);
         if self.shared.in_flight.reads.enqueue(waiter) {
             if self.shared.consensus.to_raft.enqueue(RaftInput::ReadsWait).is_err() {
-                // Reads queued after this one rely on its wake-up. Fail them too, or they and all later reads
-                // would wait for a round that never starts.
+                // Only the first read in the queue notifies the raft stage, and that has failed. Fail all
+                // queued reads, or they and all later reads would wait for a read index that is never
+                // requested.
                 read_waiters::answer(self.shared.in_flight.reads.take(), &Err(Error::Stopped));
             }
             self.shared.consensus.to_raft.turn_here();

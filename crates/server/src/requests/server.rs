@@ -37,12 +37,12 @@ use crate::state::shared::{Shared, StopReason};
 /// | `diagnosis.rs`, `space_conditions.rs` | conditions: the troubles that the member has now |
 /// | `downgrade.rs` | downgrades |
 /// | `from_peers.rs` | raft messages and snapshots from other members |
-/// | `strangers.rs` | callers that have this cluster's id, but are no members |
+/// | `strangers.rs` | peers that have this cluster's id, but are not in the member list |
 /// | `propose.rs` | the way into the log that all writes share (internal) |
 /// | `tasks/mod.rs` | waiting for readiness |
 #[derive(Clone)]
 pub struct Server {
-    /// Hidden from tasks, which get only the groups that they use.
+    /// Hidden from tasks, which get only the groups of [`Shared`] that they use.
     pub(super) shared: Arc<Shared>,
     pub(crate) caller: Caller,
 }
@@ -112,7 +112,8 @@ impl Server {
 
     pub fn storage_version(&self) -> Option<Version> {
         let named = self.shared.files.storage_version.load().as_deref().copied();
-        // A 3.5 file records no version. A new file also counts as 3.5 until this member upgrades it.
+        // A database file of etcd 3.5 records no version. A new file also counts as 3.5 until this member
+        // writes a storage version to it.
         named.or_else(|| (self.shared.consensus.raft.applied() > Index::ZERO).then_some(Version::new(3, 5)))
     }
 

@@ -1,7 +1,7 @@
 //! Refuses writes for lack of space before they are proposed, and raises and disarms the NOSPACE alarm.
 //!
-//! The decision uses this member's newest view, which may be stale. That can refuse a write wrongly or admit one
-//! key too many, but all members still apply the same entries in the same way.
+//! The decision uses this member's newest view, which may be stale. A stale view can refuse a write wrongly
+//! or admit one key too many, but all members still apply the same entries in the same way.
 
 use apply::{Alarm, AlarmKind, Command, permission};
 use golang::number::human_bytes;
@@ -18,7 +18,7 @@ use crate::requests::server::Server;
 use crate::state::quota;
 use crate::state::space::COMPACT_REV_KEY;
 
-/// New keys on a lease of at most this TTL may use the reserve. A starting kube-apiserver needs one.
+/// New keys on a lease of at most this TTL may use the reserve. A starting kube-apiserver needs such a key.
 const SHORT_LEASE_SECS: i64 = 60;
 
 impl Server {
@@ -32,12 +32,14 @@ impl Server {
         *self.shared.files.space.activity.lock()
     }
 
-    /// Marks the end of the member's start. The space policy does not take earlier writes for recent ones.
+    /// Marks the end of the member's start. Writes up to the current revision may have been replayed from the
+    /// log, so the space policy does not treat them as recent.
     pub(crate) fn note_ready(&self) {
         self.shared.files.space.ready_revision.get_or_init(|| self.view().revision());
     }
 
-    /// Returns the puts that this member's disks allow after a write of `cost` bytes.
+    /// Returns which puts this member's disks allow after a write of `cost` bytes. Only a sole voter refuses
+    /// puts for lack of disk space.
     pub(super) fn admission(&self, cost: u64) -> Admission {
         let is_sole_voter =
             || self.cluster().members().all(|it| it.is_learner != (it.id == self.member_id()));
@@ -56,7 +58,8 @@ impl Server {
         {
             return Ok(());
         }
-        // Under the alarm apply would refuse the command too, but its entry would take room in the log.
+        // Under the NOSPACE alarm the apply stage would refuse the command too, but by then its entry would
+        // have taken room in the log.
         if (admission == Admission::NoPuts && !announces_compaction(command))
             || (self.config().maintenance == Maintenance::Auto && self.has_own_alarm())
         {
@@ -128,7 +131,7 @@ impl Server {
     }
 }
 
-/// Returns whether the command puts only the key without which kube-apiserver does not compact.
+/// Returns whether the command puts no key but [`COMPACT_REV_KEY`], which kube-apiserver must write before it compacts.
 fn announces_compaction(command: &Command) -> bool {
     let is_harmless = |op: &RequestOp| match &op.request {
         Some(Request::RequestPut(put)) => put.key == COMPACT_REV_KEY,
@@ -154,6 +157,6 @@ fn may_use_reserve(creation: &Put, lessor: &Lessor) -> bool {
         PutLease::Set(Some(lease)) => lessor.granted_secs(lease),
         PutLease::Set(None) | PutLease::Keep => None,
     };
-    // Kubernetes creates its key at its first compaction, which may find the store full already.
+    // kube-apiserver creates `COMPACT_REV_KEY` at its first compaction, which may find the store full already.
     ttl_secs.is_some_and(|ttl| ttl <= SHORT_LEASE_SECS) || creation.key == COMPACT_REV_KEY
 }

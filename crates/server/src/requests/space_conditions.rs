@@ -8,7 +8,7 @@ use crate::state::conditions::{Condition, ConditionKind};
 use crate::state::size::{size, unit};
 use crate::state::space::COMPACT_REV_KEY;
 
-/// The number of kinds that are named as the cause of a full store.
+/// The number of kinds of keys, such as `events` or `pods`, that are named as the cause of a full store.
 const KINDS_NAMED: usize = 3;
 
 const DELETE_OBJECTS: &str =
@@ -90,7 +90,8 @@ impl Server {
             .map(|report| (report.total.live_bytes, report.total.history_bytes));
         let history_size = total.map(|(_, history)| format!(" ({})", size(history))).unwrap_or_default();
         let history = format!("old values and deleted keys{history_size}");
-        // The counts may lag. If they cover little of the used space, they prove nothing.
+        // The usage report may lag. If its live bytes are at most half of the used space, its small history
+        // figure proves nothing.
         let used = self.shared.files.space.used_bytes();
         let has_no_history = view.compact_revision() == Some(view.revision())
             || total.is_some_and(|(live, history)| live > used / 2 && history < used / 100);
@@ -123,7 +124,8 @@ impl Server {
     }
 }
 
-/// `kinds` holds names and bytes, the largest first.
+/// Describes the used space and the kinds of keys that take most of it. `kinds` holds names and bytes, the
+/// largest first.
 fn summary(used_bytes: u64, quota_bytes: u64, kinds: &[(String, u64)]) -> String {
     let in_use = format!("{:.1} of {} in use", used_bytes as f64 / unit(quota_bytes).0, size(quota_bytes));
     let large = kinds.iter().filter(|(_, bytes)| *bytes >= used_bytes / 100);

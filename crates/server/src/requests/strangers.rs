@@ -1,4 +1,4 @@
-//! Examines strangers: callers that have this member's cluster id, but are not in its member list.
+//! Examines strangers: peers that have this member's cluster id, but are not in its member list.
 //!
 //! Ids derive from the flags. So a member with only itself in its flags founds a cluster with the old id after it loses
 //! its directory, and a restore with those flags does the same. In both cases the old peers keep calling.
@@ -12,15 +12,16 @@ use crate::state::conditions::{Condition, ConditionKind};
 use crate::state::lost_data::Origin;
 
 const ASK_LIMIT: Duration = Duration::from_secs(5);
-/// The condition ends if no stranger has confirmed it for this long.
+/// The condition `ForeignPeers` ends if no stranger has listed this member for this long.
 const LIFETIME: Duration = Duration::from_secs(10);
 /// A stranger is not authenticated, so only this many of its URLs are tried, and each is cut to this length in messages.
 const URLS_MAX: usize = 4;
 const URL_CHARS_MAX: usize = 200;
 
 impl Server {
-    /// Returns whether this member is the only voter, and certain that `id` has never been in its cluster. Any other
-    /// member may simply not have learnt of a new one yet.
+    /// Returns whether this member is the only voter, and certain that `id` has never been in its cluster. A
+    /// member that is not the only voter cannot be certain, because it may not have applied the addition of
+    /// `id` yet.
     pub fn is_stranger(&self, id: MemberId) -> bool {
         // The member list is current only once an entry of the present term has been applied.
         if !self.is_leader() || self.raft().applied_term() != self.raft().term() {
@@ -32,8 +33,9 @@ impl Server {
         is_sole_voter && cluster.member(id).is_none() && !cluster.is_removed(id)
     }
 
-    /// Asks a stranger at its `urls` whether it lists this member. If so, stops the member if that proves lost data,
-    /// and otherwise reports a condition.
+    /// Asks a stranger at its `urls` whether it lists this member. If the stranger's list proves that this
+    /// member has lost data, stops this member. If it lists this member without such proof, reports a
+    /// condition.
     pub async fn examine_stranger(&self, id: MemberId, urls: &[String]) {
         for url in urls.iter().take(URLS_MAX) {
             let Ok(remote) = self.shared.local.network.ask_members(url, ASK_LIMIT).await else { continue };
@@ -43,7 +45,8 @@ impl Server {
                 && self.is_stranger(id)
                 && let Some(listed) = remote.members.iter().find(has_own_url)
             {
-                // A forgotten learner proves nothing: its cluster had no voter but this member.
+                // A list without a second voter is no proof: the stranger may be a forgotten learner of a
+                // cluster in which only this member voted.
                 let has_other_voter =
                     remote.members.iter().any(|other| !other.is_learner && other.id != listed.id);
                 let is_proof = has_other_voter && !listed.attributes.client_urls.is_empty();
@@ -53,7 +56,8 @@ impl Server {
         }
     }
 
-    /// `is_proof` says whether the stranger lists this member as started, beside another voter.
+    /// Stops this member for lost data, or reports the condition `ForeignPeers`. `is_proof` says whether the
+    /// stranger lists this member as started, beside another voter.
     fn note_listed_by(&self, url: &str, listed: &Member, is_proof: bool) {
         let shared = &self.shared;
         let was_founded_alone = shared.local.origin == Origin::EmptyDirectory

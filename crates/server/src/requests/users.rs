@@ -51,7 +51,7 @@ impl Server {
     }
 
     /// Requires an admin, before any time is spent on hashing. Catches up with the leader before rejecting,
-    /// because the role may have just been granted.
+    /// because the caller may have just been granted the root role.
     async fn confirm_admin(&self) -> Result<(), Error> {
         if self.require_admin().is_err() {
             self.linearizable_view().await?;

@@ -27,6 +27,6 @@ pub struct Matched {
 #[derive(Clone, Copy, Debug)]
 pub struct Confirmation {
     pub term: Term,
-    /// When the confirmation was requested, which is the earliest time at which it can have been given.
+    /// When the confirmation was requested. The quorum confirmed at this time or later.
     pub asked: Duration,
 }

@@ -1,7 +1,8 @@
 //! The list of troubles that a member has now, such as a lost quorum or a slow disk.
 //!
-//! Code that notices a trouble only describes it as a [`Condition`]. This module logs its start, its repetition
-//! and its end, and sets the metric. `/readyz?verbose` and `etcdctl endpoint status` print the list.
+//! Code that notices a trouble only describes it as a [`Condition`]. This module logs the condition when it
+//! begins, while it lasts and when it ends, and sets the metric. `/readyz?verbose` and
+//! `etcdctl endpoint status` print the list.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,9 +18,10 @@ use crate::state::clock::Clock;
 
 /// A lasting condition is logged again after this time.
 const REPEAT: Duration = Duration::from_secs(30);
-/// If its message or the members that it names have changed, it is logged again after this time.
+/// A condition whose message or lists of names have changed is logged again after this time.
 const REPEAT_CHANGED: Duration = Duration::from_secs(2);
-/// Limit on the conditions of one kind, because some subjects come from unauthenticated callers.
+/// Limit on the conditions of one kind, because some subjects (see [`Condition::about`]) come from
+/// unauthenticated peers.
 const SUBJECTS_MAX: usize = 16;
 
 /// The kinds of condition, the most urgent first. Their names are part of the interface: they are the label `type`
@@ -99,7 +101,8 @@ impl Condition {
         Condition { subject: subject.to_string(), ..self }
     }
 
-    /// Sets a text with changing figures. It follows the message in the log, and is the detail `cause` elsewhere.
+    /// Sets a summary, a text whose figures may change. In the log the summary follows the message; in the
+    /// list for clients it is the detail `cause`.
     pub fn summarised(self, summary: String) -> Condition {
         Condition { summary: Some(summary), ..self }
     }
@@ -156,8 +159,8 @@ pub struct Conditions {
     failures: FailuresExplained,
 }
 
-/// Shows whether a condition explains failed and slow requests. It takes no lock, so the logger may ask it while a
-/// condition is being logged.
+/// A flag that is set while some condition makes requests fail or slow. Reading it takes no lock, so the
+/// logger may read it while a condition is being logged.
 #[derive(Clone, Debug, Default)]
 pub struct FailuresExplained(Arc<AtomicBool>);
 
@@ -227,7 +230,7 @@ impl Conditions {
         });
     }
 
-    /// Ends the conditions that have expired, and logs those that are due again.
+    /// Ends the conditions that have expired, and logs those that are due to be logged again.
     pub(crate) fn tick(&self) {
         let now = self.clock.elapsed();
         let mut active = self.active.lock();
@@ -282,7 +285,7 @@ fn count(active: &ActiveByKey, kind: ConditionKind) -> usize {
 }
 
 impl Active {
-    /// Returns the time since the start, in whole seconds and in Go's notation.
+    /// Returns the time since the condition began, in whole seconds and in Go's notation.
     fn since(&self, now: Duration) -> String {
         golang::duration::format(Duration::from_secs(now.saturating_sub(self.began).as_secs()))
     }

@@ -1,4 +1,5 @@
-//! The errors that stop a running member. The binary chooses the title and the advice by their kind.
+//! The errors that stop a running member. The `etcd` binary chooses the title and the advice of its error
+//! report by the [`FailureKind`].
 
 use std::fmt;
 
@@ -25,7 +26,8 @@ pub enum FailureKind {
     ClusterTooNew,
     /// The cluster, which lists this member as `listed_as`, relies on data that the member no longer has.
     LostData { listed_as: MemberId },
-    /// A leader relies on entries that this restored or forced member lacks. It may lead the earlier cluster.
+    /// A leader relies on entries that this restored or forced member lacks. That leader may belong to the
+    /// cluster from before the restore or the forced start.
     BehindAfterReset,
     /// The data directory or the log's directory was removed, moved or replaced.
     DirectoryGone,

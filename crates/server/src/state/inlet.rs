@@ -1,8 +1,8 @@
 //! The input queue of a stage, and the choice of the thread that runs the stage.
 //!
-//! Each stage has a thread, but waking it costs more than most turns. So a sender may run an idle stage
-//! itself, and a lone request passes several stages on one thread. A busy stage batches its inputs. Only one
-//! turn runs at a time.
+//! Each stage has a thread, but waking that thread costs more than most turns. So a sender may run an idle
+//! stage itself, and a single request passes several stages on one thread. A busy stage batches its inputs.
+//! Only one turn runs at a time.
 //!
 //! The simulator calls the same turns in an order decided by its seed. An inlet is then only a queue.
 
@@ -55,8 +55,8 @@ struct Seat<I> {
     /// Locked for each turn. `None` before the thread has started and after the stage has ended.
     stage: Mutex<Option<BoxedStage<I>>>,
     thread: OnceLock<Thread>,
-    /// Set while a [`DeferredWake`] exists. Its owner will check the queue, so senders need not wake the
-    /// thread.
+    /// Set while a [`DeferredWake`] exists. The guard's owner will check the queue, so senders need not wake
+    /// the stage's thread.
     is_wake_deferred: AtomicBool,
     /// Whether the stage's thread sleeps without a timeout. Accessed under the lock of `stage`.
     sleeps_long: AtomicBool,
@@ -118,7 +118,7 @@ impl<I> Inlet<I> {
     /// checks the queue.
     pub fn turn_here(&self) {
         for _ in 0..TURNS_HERE_MAX {
-            // Either this thread gets the lock, or its holder sees the new input after unlocking.
+            // Either this thread gets the lock, or the lock's holder sees the new input after unlocking.
             fence(Ordering::SeqCst);
             let Some(mut seat) = self.seat.stage.try_lock() else { return };
             let Some(stage) = seat.as_mut() else { return };

@@ -1,4 +1,4 @@
-//! The input messages of all stages. A sender imports these, not the stage.
+//! The input messages of all stages. A sender imports only these types, so it need not depend on the receiving stage.
 
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ pub enum RaftInput {
     ReadsWait,
     /// Writes that are now durable, in the order in which raft issued them.
     Persisted(Vec<PersistAck>),
-    /// Entries up to here are applied.
+    /// Entries up to `index` are applied.
     Applied {
         index: Index,
         conf_state: ConfState,
@@ -143,7 +143,7 @@ pub struct Restored {
     pub state: State,
     pub lessor: Lessor,
     pub storage_version: Option<Version>,
-    /// The last entry that the file includes.
+    /// The last entry that the database file includes.
     pub applied: Applied,
     pub unfinished_compaction: Option<CompactionPlan>,
 }
@@ -152,7 +152,7 @@ pub struct Restored {
 
 /// The changes that one applied batch makes to the database file.
 pub struct Batch {
-    /// The batch's records; readers see them in the view until the file holds them.
+    /// The batch's records; readers see them in the view until the database file holds them.
     pub chunk: Option<Arc<Chunk>>,
     pub writes: Vec<Write>,
     pub applied: Applied,
@@ -164,11 +164,11 @@ pub struct Batch {
     pub unfolded: Option<Unfolded>,
 }
 
-/// A guard that counts the bytes of a batch as unfolded until it is dropped.
+/// A guard that counts the bytes of a batch as applied, but not yet in the database file, until the guard is dropped.
 pub struct Unfolded {
-    /// Counts against the limit on memory.
+    /// The size of the batch's log entries, which counts against the limit on memory.
     entry_bytes: u64,
-    /// Counts against the quota.
+    /// The size of the batch's records in the database file, which counts against the quota.
     record_bytes: u64,
     files: Arc<Files>,
 }
@@ -188,9 +188,10 @@ impl Drop for Unfolded {
     }
 }
 
-/// Input of the backend stage, apart from batches. A batch sent before an input is received before it.
+/// Input of the backend stage, apart from batches. A batch that was sent before an input is also received
+/// before that input.
 pub enum BackendInput {
-    /// Write the storage version to the file, and then publish it. `None` marks a file of etcd 3.5.
+    /// Write the storage version to the database file, and then publish the version. `None` marks a file of etcd 3.5.
     SetStorageVersion {
         version: Option<Version>,
         done: oneshot::Sender<()>,
@@ -213,7 +214,7 @@ pub enum BackendInput {
         index: Index,
         done: Sender<Installed>,
     },
-    /// The apply stage has switched to the installed file.
+    /// The apply stage has switched to the database file that `Install` put in place.
     Installed {
         unfinished_compaction: Option<mvcc::CompactionPlan>,
     },

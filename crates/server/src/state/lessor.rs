@@ -1,4 +1,4 @@
-//! The lock around the lessor. The apply stage holds it for the whole of each request.
+//! The lock around the lessor. The apply stage holds the lock for the whole of each request.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -49,8 +49,8 @@ impl SharedLessor {
         }
     }
 
-    /// Demotes the lessor without blocking the raft stage. If it is locked, the next holder performs the
-    /// demotion.
+    /// Demotes the lessor without blocking the raft stage. If the lessor is locked, the next holder of the
+    /// lock performs the demotion.
     pub fn demote(&self) {
         self.demotion_is_due.store(true, Ordering::SeqCst);
         if let Some(lessor) = self.lessor.try_lock() {

@@ -1,7 +1,7 @@
-//! The mark that keeps a member from starting once it has learnt that it lost data.
+//! The mark: a file that keeps a member from starting once it has learnt that it lost data.
 //!
-//! Without the mark, the next start might not meet the evidence again. The member would then vote with an empty log,
-//! or lead an empty store under its old cluster's id.
+//! Without the mark, the next start might not find the evidence of the loss again. The member would then vote
+//! with an empty log, or lead an empty store under its old cluster's id.
 
 use std::io;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use crate::config::Config;
 use crate::state::failure::FailureKind;
 use crate::state::shared::Local;
 
-/// A longer mark is not read to its end.
+/// At most this many bytes of a mark are read. A longer mark counts as incomplete.
 const MARK_BYTES_MAX: usize = 4096;
 
 /// How the member's log began.
@@ -22,10 +22,11 @@ const MARK_BYTES_MAX: usize = 4096;
 pub enum Origin {
     /// The log is complete since a start with an empty directory.
     EmptyDirectory,
-    /// An operator chose this data, with a restore or with `--force-new-cluster`. Members of the earlier cluster may
-    /// still run under the same ids, so their longer logs prove no loss.
+    /// An operator chose this data, with a restore or with `--force-new-cluster`. Members of the earlier
+    /// cluster may still run under the same ids, so their longer logs do not prove that this member has lost
+    /// data.
     Reset,
-    /// The first segments have been purged.
+    /// The first segments have been purged, so the log no longer shows how it began.
     Unknown,
 }
 
@@ -34,12 +35,14 @@ pub enum Origin {
 pub struct Mark {
     /// The id with which the member ran, or tried to start.
     pub member: MemberId,
-    /// The id under which its cluster lists it.
+    /// The id under which the cluster lists the member.
     pub listed_as: MemberId,
     pub evidence: String,
-    /// Whether the member had a log. If not, a log that appears later is the missing one.
+    /// Whether the member had a log. If not, a log that appears later is taken to be the missing log, and
+    /// clears the mark.
     pub had_log: bool,
-    /// Whether `--force-new-cluster` was set already, so that the flag is no decision about the loss.
+    /// Whether `--force-new-cluster` was already set when the mark was made. The flag then does not clear the
+    /// mark, because the operator did not set it in answer to the loss.
     pub was_forced: bool,
 }
 
@@ -93,9 +96,10 @@ impl Mark {
 }
 
 impl Local {
-    /// Stops the member because the cluster relies on data that it lacks, and marks its directory. Blocks on the disk.
+    /// Stops the member because the cluster relies on data that the member lacks. Marks the data directory,
+    /// unless the log comes from a restore or a forced start. Blocks on the disk.
     pub fn stop_for_lost_data(&self, listed_as: MemberId, evidence: String) {
-        // A second caller waits here. Its signal would otherwise end the process before the mark is durable.
+        // A second caller waits here. Its stop signal would otherwise end the process before the mark is durable.
         self.loss_reported.call_once(|| {
             if self.origin == Origin::Reset {
                 return self.fail(FailureKind::BehindAfterReset, evidence);

@@ -22,7 +22,7 @@ pub struct Metrics {
 
 #[derive(Clone)]
 pub struct ServerMetrics {
-    /// Label: type. Only Kelson has it.
+    /// Label: type. etcd has no such metric.
     pub condition: IntGaugeVec,
     pub has_leader: IntGauge,
     pub is_leader: IntGauge,
@@ -119,7 +119,7 @@ pub struct LeaseMetrics {
     pub ttl: Histogram,
 }
 
-/// Label: kind. Only Kelson has them.
+/// The store's contents, with the label `kind`. etcd has no such metrics.
 #[derive(Clone)]
 pub struct UsageMetrics {
     pub objects: IntGaugeVec,

@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 
 use crate::background::allowance::Allowance;
 
-/// Limit on queued password checks. Further ones would time out anyway, so they are rejected.
+/// Limit on queued password checks. Further checks would time out anyway, so they are rejected.
 const WAITING_MAX: usize = 10_000;
 
 /// Password checks per second that run at normal priority; the rest run at low priority. Four use about a

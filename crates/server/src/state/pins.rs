@@ -1,4 +1,5 @@
-//! The clients that hold a read transaction of the database file open while they download a response.
+//! The clients that hold a read transaction of the database file open while they download a response. Each
+//! such transaction is a pin.
 //!
 //! The file cannot reuse a page that such a client may still read, so writes enlarge it. A file that a
 //! defragmentation or a snapshot has replaced stays on the disk until its last reader is done.
@@ -14,30 +15,33 @@ use crate::state::size::size;
 
 /// A pin is reported once its client has read nothing for this long.
 const STALL_TIME: Duration = Duration::from_secs(30);
-/// While its client still reads, a pin is reported once it is [`STALL_TIME`] old and keeps this many bytes.
+/// While its client still reads, a pin is reported once it is [`STALL_TIME`] old and keeps this many bytes
+/// from being freed.
 const KEPT_BYTES_MAX: u64 = 64 << 20;
 
 /// All open pins of a member.
 #[derive(Default)]
 pub struct FilePins {
     pins: Mutex<Vec<Tracked>>,
-    /// The freed pages of the current file that are kept for its readers.
+    /// The freed pages of the current database file, in bytes, that cannot be reused yet because a reader may
+    /// still need them.
     pending_bytes: AtomicU64,
 }
 
-/// Counts as a pin until it is dropped.
+/// A guard that records one pin until the guard is dropped.
 pub struct FilePin(Arc<Holder>);
 
 struct Holder {
     client: String,
     request: &'static str,
-    /// Set when the client reads, and cleared by the next diagnosis.
+    /// Set when the client reads, and cleared by the next [`FilePins::diagnose`].
     has_read: AtomicBool,
 }
 
 struct Tracked {
     holder: Weak<Holder>,
-    /// The time of the first diagnosis, and of the last one that followed a read. `None` before the first.
+    /// When [`FilePins::diagnose`] first saw this pin, and when it last saw that the client had read. `None`
+    /// until it first sees the pin.
     seen: Option<(Duration, Duration)>,
     /// The size of the pinned file, once it has been replaced.
     replaced_bytes: Option<u64>,
@@ -70,7 +74,8 @@ impl FilePins {
         }
     }
 
-    /// Forgets the pins that have ended, and describes the harmful ones. `file_bytes` is the current file's size.
+    /// Forgets the pins that have ended, and describes those that are stalled or keep many bytes.
+    /// `file_bytes` is the current file's size.
     pub(crate) fn diagnose(&self, now: Duration, file_bytes: u64) -> Vec<Condition> {
         let mut conditions = Vec::new();
         self.pins.lock().retain_mut(|pin| {

@@ -21,7 +21,7 @@ pub struct RaftProgress {
     log_is_busy: AtomicBool,
     /// Whether raft holds back committed entries until it receives the applied index.
     waits_for_applied: AtomicBool,
-    /// The commit index last sent to all followers along with entries.
+    /// The last commit index that all followers were sent together with entries.
     sent_commit: AtomicU64,
 }
 
@@ -67,7 +67,7 @@ impl RaftProgress {
         Term(self.applied_term.load(Ordering::Relaxed))
     }
 
-    /// Returns whether a write to the WAL is in progress. New proposals can be batched until it ends.
+    /// Returns whether a write to the WAL is in progress. New proposals can be batched until that write ends.
     pub fn log_is_busy(&self) -> bool {
         self.log_is_busy.load(Ordering::Relaxed)
     }
@@ -99,7 +99,7 @@ pub struct FileProgress {
     size: AtomicI64,
     size_in_use: AtomicI64,
     open_reads: AtomicI64,
-    /// Bytes of applied entries that the file does not hold yet.
+    /// Bytes of applied entries that the database file does not hold yet.
     unfolded_bytes: AtomicU64,
     defragmenting: AtomicBool,
     pub pins: FilePins,

@@ -1,4 +1,4 @@
-//! Estimates how much a request adds to the database file, and checks that against the quota.
+//! Estimates how much a request adds to the database file, and checks the estimate against the quota.
 //!
 //! Source: etcd `server/storage/quota.go`. A rough estimate is enough to stop writes well before the disk is
 //! full.
@@ -15,7 +15,7 @@ const KV_OVERHEAD: u64 = 256;
 
 const LEASE_GRANT_COST: u64 = 64;
 
-/// Returns 0 for a command that the quota does not limit.
+/// Returns the estimated bytes that a command adds, or 0 for a command that the quota does not limit.
 pub fn cost(command: &Command) -> u64 {
     match command {
         Command::Put(put) => put_cost(put),

@@ -1,7 +1,8 @@
 //! Linearizable reads that wait for a read index, or for that index to be applied.
 //!
-//! The read index is at least the commit index at the arrival of the read. Once it is applied, the published
-//! view can answer the read. One round of raft serves all reads that are queued when it starts.
+//! The read index is at least the commit index at the arrival of the read. Once the read index is applied,
+//! the published view can answer the read. A round is one request for a read index, and serves all reads that
+//! are queued when the round starts.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +39,7 @@ impl ReadWaiter {
     }
 }
 
-/// Reads that wait for the next round.
+/// Reads that wait for the next request for a read index.
 #[derive(Default)]
 pub struct ReadQueue {
     waiting: Mutex<Vec<ReadWaiter>>,
@@ -82,7 +83,7 @@ impl ApplyWaiters {
         }
     }
 
-    /// Answers the reads up to `applied`. Call this after publishing the view.
+    /// Answers the reads whose read index is at most `applied`. Call this after publishing the view.
     pub fn reached(&self, applied: Index) {
         let mut by_index = self.by_index.lock();
         if by_index.first_key_value().is_none_or(|(index, _)| *index > applied) {

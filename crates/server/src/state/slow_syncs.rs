@@ -9,7 +9,7 @@ use crate::state::clock::Clock;
 
 /// Slow syncs are counted over this time.
 const WINDOW: Duration = Duration::from_secs(60);
-/// So many of them make a disk slow. A single one is common on a healthy machine.
+/// This many slow syncs within [`WINDOW`] make a disk slow. A single slow sync is common on a healthy machine.
 const SLOW_SYNCS_MIN: usize = 3;
 /// A sync that has not returned after this time makes a disk slow by itself.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ struct Syncs {
     slow: VecDeque<(Duration, Duration)>,
 }
 
-/// The evidence that a disk is slow. It includes a sync that is stuck.
+/// The evidence that a disk is slow. A sync that is stuck counts as one of the slow syncs.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Slowness {
     pub count: usize,

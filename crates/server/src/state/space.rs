@@ -13,13 +13,15 @@ use crate::config::{Config, Maintenance};
 /// kube-apiserver writes this key before each of its compactions.
 pub const COMPACT_REV_KEY: &[u8] = b"compact_rev_key";
 
-/// With `--maintenance=etcd`, the level is always normal and every put is admitted.
+/// The member's used bytes, disk room and maintenance state. With `--maintenance=etcd`, the level is always
+/// normal and every put is admitted.
 #[derive(Default)]
 pub struct Space {
     is_automatic: bool,
     quota_bytes: Option<u64>,
     counts: Mutex<Counts>,
-    /// These two are derived from `counts`, so that a write takes no lock.
+    /// `used_bytes` and `is_short` are derived from `counts`, so that the check of a write takes no lock.
+    /// `is_short` is set while the disks have too little room to admit all puts.
     used_bytes: AtomicU64,
     is_short: AtomicBool,
     /// Whether a compaction is unfinished in the database file.
@@ -66,7 +68,7 @@ impl Space {
         bytes
     }
 
-    /// Counts the tombstones of a file that was just opened.
+    /// Counts the tombstones of a database file that was just opened.
     pub fn count_tombstones(&self, view: &View) {
         let mut tombstones = Tombstones::default();
         view.sizes().tombstones(&mut |revision, bytes| tombstones.add(revision.get(), bytes.into()));
@@ -85,7 +87,7 @@ impl Space {
         self.quota_bytes.map_or(Level::Normal, |quota| Level::of(self.used_bytes(), quota))
     }
 
-    /// Returns the puts that the disks would still allow after a write of `cost` bytes, if this member is the sole voter.
+    /// Returns which puts the disks would still allow after a write of `cost` bytes, if this member is the sole voter.
     pub fn admission(&self, cost: u64) -> Admission {
         if !self.is_short.load(Ordering::Relaxed) {
             return Admission::All;

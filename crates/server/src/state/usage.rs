@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use usage::Report;
 
-/// Written by the usage worker. Empty until its first count.
+/// The latest usage report, which the usage worker writes. Empty until that worker has counted the store once.
 #[derive(Default)]
 pub struct Usage {
     report: ArcSwapOption<Report>,
@@ -21,8 +21,8 @@ impl Usage {
         self.report.store(Some(Arc::new(report)));
     }
 
-    /// Returns up to `count` kinds with their live and history bytes, largest first. `other` is one of the kinds.
-    /// The names are safe to log.
+    /// Returns up to `count` kinds with their live and history bytes, largest first. The keys outside the
+    /// report's ranked kinds count as one more kind, `other`. The names are safe to log.
     pub fn largest_kinds(&self, count: usize) -> Vec<(String, u64)> {
         let Some(report) = self.report() else { return Vec::new() };
         let mut kinds: Vec<_> = report.kinds_and_other().filter(|(_, figures)| figures.bytes() > 0).collect();

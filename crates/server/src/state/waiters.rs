@@ -79,7 +79,7 @@ impl<T: Clone> Waiters<T> {
         meant.len()
     }
 
-    /// Removes a waiter. Returns `true` if its proposal was not passed to raft; it then never will be.
+    /// Removes a waiter. Returns `true` if its proposal was not passed to raft; the proposal then never will be.
     pub fn forget(&self, id: u64) -> bool {
         self.by_id.lock().remove(&id).is_some_and(|waiter| waiter.term == Term::ZERO)
     }
@@ -88,7 +88,7 @@ impl<T: Clone> Waiters<T> {
         self.by_id.lock().len()
     }
 
-    /// Drops every caller: their receivers report that the server stopped.
+    /// Drops every waiter. The callers' receivers report that the server stopped.
     pub fn clear(&self) {
         self.by_id.lock().clear();
     }

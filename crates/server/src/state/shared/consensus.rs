@@ -20,12 +20,12 @@ use crate::state::version;
 /// The published state of the cluster and of raft, and the queue of the raft stage.
 pub struct Consensus {
     local: Arc<Local>,
-    /// A copy, which the apply stage publishes after each change.
+    /// A copy of the members and versions, which the apply stage publishes after each change.
     pub cluster: ArcSwap<Cluster>,
     pub cluster_version_changed: Notify,
     pub cluster_history: Mutex<ClusterHistory>,
     pub raft: RaftProgress,
-    /// Written by the raft stage.
+    /// The current leader, if one is known. Written by the raft stage.
     pub leader: watch::Sender<Option<MemberId>>,
     /// When the last leader was elected, as this member saw it.
     pub leader_since: Mutex<Option<Duration>>,
@@ -34,11 +34,11 @@ pub struct Consensus {
     pub to_raft: Inlet<RaftInput>,
 }
 
-/// The facts about the cluster that one diagnosis keeps for the next.
+/// The facts about the cluster that `Server::diagnose` keeps from one call to the next.
 #[derive(Default)]
 pub struct ClusterHistory {
     pub leaderless_since: Option<Duration>,
-    /// Whether the cluster has had several members since this one started.
+    /// Whether the cluster has had several members since this member started.
     pub had_other_members: bool,
 }
 
@@ -62,7 +62,7 @@ impl Consensus {
         }
     }
 
-    /// Publishes the members and versions. Stops this member if the cluster version is too new for it.
+    /// Publishes the members and versions. Stops this member if the cluster version is too new for this release.
     pub fn publish_cluster(&self, cluster: &Cluster) {
         let before = self.cluster.swap(Arc::new(cluster.clone())).version();
         self.local.metrics.server.is_learner.set(i64::from(self.is_learner()));
@@ -115,8 +115,8 @@ impl Consensus {
         self.cluster.load().member(self.local.member_id).is_some_and(|member| member.is_learner)
     }
 
-    /// Returns whether a sole voter may be a member that lost its directory and founded its cluster again.
-    /// A restore, a forced start or a removed member shows that it is alone on purpose.
+    /// Returns whether a sole voter may be a member that lost its directory and founded its cluster again. A
+    /// restore, a forced start or a removed member shows that the voter is alone on purpose.
     pub fn may_be_alone_by_mistake(&self) -> bool {
         self.local.origin != Origin::Reset && self.cluster.load().removed().next().is_none()
     }

@@ -41,7 +41,7 @@ pub struct Local {
 pub enum StopReason {
     Asked,
     Failed(Failure),
-    /// It is no longer a member of its cluster.
+    /// The member was removed from its cluster.
     Removed,
 }
 
@@ -93,7 +93,8 @@ impl Local {
     /// Counts and logs a request that exceeded `--warning-apply-duration` while it was applied or read.
     /// The time from arrival to answer has its own limit, `--warning-unary-request-duration`, which `api` checks.
     ///
-    /// `describe` returns the request and the response as text. It can be costly, so it runs only for a slow request.
+    /// `describe` returns the request and the response as text. That can be costly, so `describe` runs only
+    /// for a slow request.
     pub fn warn_when_slow(
         &self,
         took: Duration,

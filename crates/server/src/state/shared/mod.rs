@@ -2,7 +2,7 @@
 //!
 //! | group | holds | stages that get it |
 //! |---|---|---|
-//! | [`Local`] | this member's ids, configuration, environment and stop | all |
+//! | [`Local`] | this member's ids, configuration, environment and stop signal | all |
 //! | [`Consensus`] | the members, the leader and raft's progress | raft, log, apply |
 //! | [`InFlight`] | proposals and reads that wait for an answer | raft, apply |
 //! | [`Store`] | keys, watches, leases and alarms | raft, apply, backend, watch history |
@@ -56,7 +56,7 @@ pub struct InFlight {
     pub request_ids: RequestIds,
     pub waiters: Waiters<Result<Outcome, Error>>,
     /// A request id drawn when the latest snapshot began to arrive. Requests with lower ids were made before
-    /// that.
+    /// that snapshot began to arrive.
     pub snapshot_begun: AtomicU64,
     pub reads: ReadQueue,
     pub apply_waiters: ApplyWaiters,
@@ -64,22 +64,23 @@ pub struct InFlight {
 
 /// The applied keys, leases and alarms, and the figures computed from the keys.
 pub struct Store {
-    /// Written by the apply and backend stages.
+    /// The latest view of the keys. Written by the apply and backend stages.
     pub views: Arc<ViewCell>,
     /// The apply stage publishes events here, and watch streams subscribe.
     pub hub: mvcc::watch::Hub,
     /// The apply stage changes the leases. Keep-alives and the lease tasks handle their deadlines.
     pub lessor: SharedLessor,
-    /// A copy, which the apply stage publishes after each change.
+    /// A copy of the active alarms, which the apply stage publishes after each change.
     pub alarms: ArcSwap<Alarms>,
-    /// Hashes computed by compactions. HashKV uses them for those revisions.
+    /// Hashes computed by compactions. A HashKV request for the revision of such a compaction is answered from here.
     pub compaction_hashes: Mutex<CompactionHashes>,
     pub usage: Usage,
 }
 
 /// The state that identifies and authorises callers.
 pub struct Accounts {
-    /// Never older than [`Store::views`]. A reader loads the view first and checks its permissions afterwards.
+    /// Users and roles, never older than [`Store::views`]. A reader loads the view first and checks the
+    /// caller's permissions afterwards.
     pub auth: ArcSwap<auth::Store>,
     pub tokens: Tokens,
     pub passwords: Passwords,
