@@ -1,5 +1,5 @@
 //! Cuts the power at many points of a member's life. After a restart, all acknowledged writes must be
-//! present, no others may be invented, and the member must accept writes.
+//! present, no write may appear that was never sent, and the member must accept writes.
 
 #![allow(clippy::unwrap_used)]
 
@@ -39,7 +39,7 @@ async fn start(disk: &MemDisk) -> Member {
 }
 
 async fn start_on(disk: impl Disk) -> Member {
-    // Small segments, so that the log is cut and purged within a few writes.
+    // Small segments, so that a few writes make the log start new segments and delete old ones.
     let log = wal::Options { segment_bytes: 2048, zero_ahead_bytes: 512 };
     let disk = Arc::new(disk);
     let environment = Environment { disk, log, ..Environment::default() };
@@ -107,7 +107,7 @@ fn a_power_cut_at_any_operation_loses_nothing_acknowledged() {
         disk.start_recording();
         let acknowledged = live(&disk, PUTS).await;
         let recording = disk.recording();
-        // Every fifth point, with three images each, gives about two hundred restarts.
+        // Every fifth crash point, with three disk images each, gives about two hundred restarts.
         let points = (0..=recording.last_point()).step_by(5).chain([recording.last_point()]);
         let mut images = 0;
         for point in points {
@@ -146,7 +146,7 @@ fn a_reported_storage_version_survives_a_power_cut() {
     runtime.block_on(async {
         let disk = MemDisk::new();
         disk.start_recording();
-        // No periodic commit may write the version.
+        // Use a long batch interval, so that no periodic fold makes the storage version durable by chance.
         let config = Config { backend_batch_interval: Duration::from_secs(3600), ..config() };
         let environment = Environment { disk: Arc::new(disk.clone()), ..Environment::default() };
         let member = Member::start(config, environment, &Handle::current()).unwrap();
@@ -159,7 +159,8 @@ fn a_reported_storage_version_survives_a_power_cut() {
     });
 }
 
-/// Waits until the member reports `version`, and reads the file that a power cut would leave at that moment.
+/// Waits until the member reports `version`, and checks that the database file would have that version after
+/// a power cut at that moment.
 fn assert_storage_version_is_durable(server: &Server, disk: &MemDisk, version: Version) {
     let is_reported = || Ok::<_, Failure>((server.storage_version() == Some(version)).then_some(()));
     Wait::up_to(Duration::from_secs(60)).until("the version is reported", is_reported).unwrap();

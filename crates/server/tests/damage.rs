@@ -5,8 +5,8 @@
 //! | a flipped bit in the log, or a truncated log or database file | the member refuses, or serves all data |
 //! | a flipped bit in the database file | as above, or it serves wrong data and its `HashKV` changes |
 //!
-//! The data pages of etcd's file format have no checksums, so a member alone cannot notice every flipped bit. The
-//! corruption check finds it by comparing `HashKV` between members.
+//! The data pages of etcd's file format have no checksums, so a member alone cannot notice every flipped bit.
+//! The corruption check finds such damage by comparing `HashKV` between members.
 
 #![allow(clippy::unwrap_used)]
 
@@ -172,7 +172,8 @@ fn a_flipped_bit_in_the_file_is_refused_or_harmless_or_changes_the_hash() {
         let disk = filled().await;
         let intact = served_intact(&disk).await;
         let file = disk.read(Path::new(DB)).unwrap();
-        // Most of the file is unused, so also hit the key and the value of every copy of one record.
+        // Most of the file is unused, so random offsets rarely hit data. Also flip a bit in the key and the
+        // value of every copy of one record.
         let copies = (0..file.len()).filter(|&at| file[at..].starts_with(b"key020"));
         let mut wrong = 0;
         for at in positions(file.len(), 30).chain(copies.flat_map(|at| [at + 5, at + 50])) {

@@ -1,4 +1,4 @@
-//! Maintenance of the file while the member serves, and on a disk that fails.
+//! Maintenance of the database file while the member serves, and on a disk that fails.
 
 #![allow(clippy::unwrap_used)]
 
@@ -140,7 +140,8 @@ fn a_compaction_does_not_cancel_a_defragmentation_that_ends_the_reserve() {
 
         server.put(PutRequest { key: "key11001".into(), ..put(0, 1) }).await.unwrap();
         compact(false).await.unwrap();
-        // A cancellation would wait for the copier, and so block the second hash.
+        // If the compaction cancelled the defragmentation, the backend would wait for the copier, which is
+        // held at the gate. The second hash would then time out.
         for _ in 0..2 {
             tokio::time::timeout(Duration::from_secs(60), server.hash()).await.unwrap().unwrap();
         }
@@ -228,7 +229,8 @@ fn a_defragmentation_that_fails_says_why_and_leaves_the_file_as_it_was() {
     });
 }
 
-/// A power cut could undo the rename after the WAL has released entries that only the new file holds.
+/// A power cut could undo the rename after the WAL has released entries that only the new database file
+/// holds.
 #[test]
 fn a_copy_whose_name_is_not_durable_stops_the_member() {
     runtime().block_on(async {

@@ -261,7 +261,8 @@ fn maintenance_finishes_under_concurrent_writes() {
     });
 }
 
-/// Raft limits the bytes of unapplied entries, so a large entry after small ones has to wait for room.
+/// Raft limits the bytes of unapplied entries, so a large entry after small ones has to wait until the small
+/// entries are applied.
 #[test]
 fn large_values_among_small_ones_are_applied() {
     let dir = tempfile::tempdir().unwrap();

@@ -17,7 +17,8 @@ use crate::error::Error;
 /// `etcdctl snapshot save` takes three times as long as with etcd if four programs keep two CPUs busy.
 const NICENESS: i32 = 5;
 
-/// The value `try` permits the probe of [`is_available`] in a service of systemd.
+/// If this environment variable is `try`, [`is_available`] probes the system call filter even in a systemd
+/// service.
 const PROBE_VARIABLE: &str = "KELSON_LOW_PRIORITY";
 
 /// Returns a check of whether the next TLS handshake may run at normal priority. A handshake takes up to a
@@ -83,12 +84,13 @@ pub fn lower_priority() {
     }
 }
 
-/// Returns whether it is safe to lower a priority. etcd never does, so a filter written for etcd may kill the
-/// process for it. The first call may fork, and should be made while the process is small.
+/// Returns whether it is safe to lower a thread's priority. etcd never calls `setpriority`, so a system call
+/// filter written for etcd may kill the process for that call. The first call may fork, and should be made
+/// while the process is small.
 pub fn is_available() -> bool {
     static IS_AVAILABLE: LazyLock<bool> = LazyLock::new(|| {
-        // The filters of systemd kill by default, so a probe would leave an audit record at every start. Those of
-        // container runtimes return an error.
+        // By default a systemd filter kills the probing child process, which would leave an audit record at
+        // every start. The filters of container runtimes only return an error.
         let is_service = env::var_os("INVOCATION_ID").is_some();
         let may_probe = !is_service || env::var_os(PROBE_VARIABLE).is_some_and(|value| value == "try");
         let is_available =

@@ -1,4 +1,4 @@
-//! Work that no put or get waits for. It has a name, a low priority, a [`DutyCycle`] and a stop.
+//! Work that no put or get waits for. It has a name, a low priority and a [`DutyCycle`], and can be stopped.
 //!
 //! | the work | use | examples |
 //! |---|---|---|
@@ -7,7 +7,7 @@
 //! | runs once, and a request or task awaits the result | [`Background::run`] | HashKV |
 //! | runs on a stage's own thread | [`Background::pace`] | a follower that catches up |
 //!
-//! The work itself is the same in a simulation. Only this module knows whether it has a thread.
+//! A simulation runs the same work. Only this module knows whether the work runs on a thread of its own.
 
 pub mod allowance;
 mod job;
@@ -30,7 +30,7 @@ pub use worker::{InlineWorkers, Worker, WorkerThreads};
 pub enum Background {
     /// Each piece of work gets a low-priority thread.
     Threads,
-    /// The caller does the work at once, and never sleeps. A simulation then repeats exactly.
+    /// The caller does the work at once, and never sleeps. This keeps a simulation deterministic.
     Inline,
 }
 
@@ -45,7 +45,8 @@ impl Background {
         self.start_with(name, duty_cycle, work, |work, pace| work(pace)).map_err(|(error, _)| error)
     }
 
-    /// Starts a job that takes over `given`. Returns `given` with the error if the job's thread cannot start.
+    /// Starts a job, and passes `given` to `work`. Returns `given` with the error if the job's thread cannot
+    /// start.
     pub fn start_with<A: Send + 'static, T: Send + 'static>(
         self,
         name: &str,
@@ -88,7 +89,8 @@ impl Background {
         }
     }
 
-    /// Blocks until another thread makes `must_wait` false. Returns at once if there are no other threads.
+    /// Blocks until another thread makes `must_wait` false. Returns at once under [`Background::Inline`],
+    /// which has no other thread.
     pub fn wait_while(self, poll_interval: Duration, must_wait: impl Fn() -> bool) {
         while self == Background::Threads && must_wait() {
             thread::sleep(poll_interval);

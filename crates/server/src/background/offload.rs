@@ -6,7 +6,8 @@ use crate::error::Error;
 
 /// A thread of the runtime copies, checks or encodes at most this many keys or ids at a time, which takes under a millisecond.
 pub const INLINE_ITEMS_MAX: usize = 4096;
-/// A thread of the runtime copies at most this many bytes at a time. Any single record is smaller by default.
+/// A thread of the runtime copies at most this many bytes at a time. With the default request size limit, any
+/// single record is smaller.
 pub const INLINE_BYTES_MAX: usize = 4 << 20;
 
 /// Runs `work` on a blocking thread if `is_long`, and otherwise at once on this thread.
@@ -20,7 +21,8 @@ pub async fn offload_if<T: Send + 'static>(
     spawn_blocking(work).await.map_err(|_| Error::Stopped)
 }
 
-/// Returns whether these pieces are too many or too large for a thread of the runtime. Looks at a bounded number of them.
+/// Returns whether these pieces are too many or too large for a thread of the runtime. Stops iterating at the
+/// first limit that is exceeded.
 pub fn is_bulky<'a>(pieces: impl IntoIterator<Item = &'a bytes::Bytes>) -> bool {
     let mut bytes = 0;
     pieces.into_iter().enumerate().any(|(count, piece)| {

@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Small steps add up to a slice once they have taken this long.
+/// A slice is the work between two pauses. Small steps count as a slice once they have taken this long in
+/// total.
 const SLICE_MIN: Duration = Duration::from_millis(1);
 
 /// Small steps between two readings of the clock.
@@ -73,7 +74,7 @@ impl Pace {
         ControlFlow::Continue(())
     }
 
-    /// Keeps the time until now from counting as work.
+    /// Starts a new slice, so that earlier idle time does not count as work.
     pub(super) fn begin_slice(&mut self) {
         self.slice_began = Instant::now();
     }

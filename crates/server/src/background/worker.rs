@@ -27,14 +27,15 @@ pub trait Worker: Send {
 pub struct WorkerThreads(Vec<Job<()>>);
 
 impl WorkerThreads {
-    /// Starts the worker's first turn at once.
+    /// Starts a thread for `worker`. The first turn runs at once.
     pub fn start(&mut self, mut worker: Box<dyn Worker>) -> io::Result<()> {
         let (name, duty_cycle) = (worker.name(), worker.duty_cycle());
         let run = move |pace: &mut Pace| {
             while pace.check_stop().is_continue() {
                 pace.begin_slice();
                 let ControlFlow::Continue(idle) = worker.turn(pace) else { return };
-                // The turn may have consumed the wake-up that came with the stop.
+                // Check again before parking, because a blocking call in the turn may have consumed the
+                // `unpark` of `Job::stop`.
                 if pace.check_stop().is_continue() {
                     thread::park_timeout(idle);
                 }

@@ -31,8 +31,8 @@ impl CommitNotices {
         self.messages.extend(messages);
     }
 
-    /// Returns the notices to send now. Drops those up to `sent`, the commit index that every follower was
-    /// sent with entries.
+    /// Returns the notices to send now. Drops notices whose commit index is at most `sent`, because appends
+    /// with entries have already carried `sent` to every follower.
     pub fn take_due(&mut self, sent: Index, now: Duration) -> Vec<Message> {
         self.messages.retain(|notice| notice.commit > sent);
         if now < self.due { Vec::new() } else { std::mem::take(&mut self.messages) }
@@ -56,7 +56,7 @@ pub fn sent_with_entries(messages: &[Message], configuration: &Configuration, me
 }
 
 /// Removes and returns the commit notices that may be delayed. An empty append to a follower that is not
-/// replicating is also a probe, so it stays.
+/// replicating is also a probe, so it stays in `messages`.
 ///
 /// Nothing is delayed if a membership change was committed. Applying a removal disconnects the removed
 /// member, which would then never get its notice.

@@ -26,7 +26,7 @@ use crate::state::space::Counts;
 /// A batch takes no more input once it has this many bytes. Bounds the latency of its first entry.
 const BATCH_BYTES_MAX: u64 = 8 << 20;
 
-/// A slower sync is logged as a warning, as in etcd.
+/// A sync that takes longer than this is logged as a warning, as in etcd.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 
 /// Pause after each MiB of zeros written to the next segment.
@@ -87,7 +87,7 @@ fn prepare(mut preparation: Preparation, pace: &mut Pace) -> Prepared {
 impl TakesTurns for LogStage {
     type Input = LogInput;
 
-    /// Writes one batch. A disk error stops the member, because the file's contents are unknown after a
+    /// Writes one batch. A disk error stops the member, because the segment's contents are unknown after a
     /// failed sync.
     fn turn(&mut self) -> Flow {
         let Ok(first) = self.inputs.try_recv() else { return Flow::Continue };
@@ -98,7 +98,8 @@ impl TakesTurns for LogStage {
         if flow == Flow::Continue
             && let Err(error) = self.prepare_next_segment()
         {
-            // Not fatal: the WAL works without a prepared segment, and the current one is already allocated.
+            // Not fatal: the WAL works without a prepared segment, and the current segment is already
+            // allocated.
             tracing::warn!(%error, "failed to prepare the next segment of the write-ahead log");
             self.next_preparation = self.local.clock.elapsed() + PREPARATION_RETRY;
         }
@@ -111,7 +112,7 @@ impl TakesTurns for LogStage {
 
     fn end(mut self: Box<Self>) {
         if let Some((prepared, _)) = self.preparing.take().map(Job::join) {
-            // This deletes the segment if it is of no use.
+            // The WAL deletes the prepared segment if it is incomplete, or if another segment is ready.
             self.wal.finish_preparation(prepared).ok();
         }
         if let Err(error) = self.wal.close() {
@@ -171,7 +172,8 @@ impl LogStage {
         Ok(())
     }
 
-    /// Publishes the space that the log has reserved, and gives up the spare segment if the database file needs it.
+    /// Publishes the space that the log has reserved, and gives up the spare segment if the database file
+    /// needs its space.
     fn share_disk(&mut self) -> Result<(), wal::Error> {
         let wal = &mut self.wal;
         let allows_spare = self.files.space.update(|Counts { room, .. }| {
@@ -181,7 +183,7 @@ impl LogStage {
         wal.set_reserving(if allows_spare { Reserving::Segments } else { Reserving::Nothing })
     }
 
-    /// Passes a prepared segment to the WAL. An incomplete one is deleted to free its space.
+    /// Passes a prepared segment to the WAL. The WAL deletes an incomplete segment to free its space.
     fn finish_preparation(&mut self, (preparation, outcome): Prepared) -> Result<(), wal::Error> {
         self.wal.finish_preparation(preparation)?;
         outcome
@@ -225,8 +227,8 @@ impl LogStage {
         for persist in &persists {
             if let Some(snapshot) = &persist.snapshot {
                 self.record_received(snapshot)?;
-                // First mark the snapshot as committed, or a restart could not read the entries after it.
-                // Commit no further yet, because the write may be torn before those entries.
+                // First mark the snapshot as committed, or a restart could not read the entries after it. Do
+                // not raise the commit index further yet, because a torn write could lose those entries.
                 let commit = snapshot.index();
                 let at_snapshot = persist.hard_state.map(|state| HardState { commit, ..state });
                 self.wal.append(at_snapshot.as_ref(), &[])?;
@@ -263,7 +265,8 @@ impl LogStage {
         if !messages.is_empty() {
             self.local.network.send(messages);
         }
-        // Send these before the report to raft, which then releases the entries after the snapshot.
+        // Send received snapshots to the apply stage first. Once raft has the report, it sends the apply
+        // stage the entries that follow a snapshot.
         for snapshot in received {
             self.to_apply.send(ApplyInput::Snapshot(Box::new(snapshot))).ok();
         }
@@ -272,7 +275,7 @@ impl LogStage {
     }
 
     /// Reports durable writes to raft. If no write is queued, runs the raft stage on this thread. On a lone
-    /// member it also runs the apply stage, since a slow turn there cannot delay other members.
+    /// member this thread also runs the apply stage, because a slow apply turn cannot delay other members.
     fn report_persisted(&self, acks: Vec<PersistAck>) {
         if self.to_raft.enqueue(RaftInput::Persisted(acks)).is_err() {
             return tracing::debug!("the raft thread has stopped");
@@ -289,13 +292,14 @@ impl LogStage {
         }
     }
 
-    /// Records a received snapshot in the WAL. Its file is already durable. The record becomes valid once the
-    /// commit index covers it: see [`wal::valid_snapshots`].
+    /// Records a received snapshot in the WAL. The snapshot's database file is already durable. The record
+    /// becomes valid once the commit index reaches the snapshot's index: see [`wal::valid_snapshots`].
     fn record_received(&mut self, snapshot: &Snapshot) -> Result<(), LogError> {
         let local = &self.local;
         let metadata = &snapshot.metadata;
         let id = snapshot.entry_id();
-        // Compat: etcd 3.6 and older start from this file. Newer leaders may leave its content out.
+        // Compat: etcd 3.6 and older start from a `.snap` file, which holds the snapshot's data (the v2
+        // store). Newer leaders may send no such data.
         if !snapshot.data.is_empty() {
             let dir = local.config.snap_dir();
             let applied = Applied { index: id.index, term: id.term };
@@ -314,8 +318,8 @@ impl LogStage {
 
     fn save_snapshot(&mut self, index: Index, term: Term, conf_state: &ConfState) -> Result<(), wal::Error> {
         let id = EntryId::new(term, index);
-        // A restart ignores snapshots past the commit index. Raising it is safe, because applied entries are
-        // committed.
+        // A restart ignores snapshots past the commit index. Raising the commit index is safe, because
+        // applied entries are committed.
         let hard_state = self.wal.hard_state();
         if hard_state.commit < id.index {
             self.wal.append(Some(&HardState { commit: id.index, ..hard_state }), &[])?;
@@ -327,7 +331,7 @@ impl LogStage {
         })?;
         self.wal.release_to(id.index);
         if let Err(error) = self.wal.purge(self.local.config.max_wals) {
-            // Old segments are harmless, and the next snapshot retries.
+            // Old segments are harmless, and the next checkpoint tries again to remove them.
             tracing::warn!(%error, "failed to remove old segments of the write-ahead log");
         }
         tracing::info!(snapshot_index = index.0, "saved snapshot to disk");

@@ -1,7 +1,7 @@
 //! The watch history stage: lets slow watchers catch up.
 //!
-//! A watcher that has fallen out of the ring of recent events, or starts at an old revision, gets its events
-//! from the store. This stage does those reads, so that they delay neither the apply stage nor the runtime.
+//! A watcher that has fallen out of the watch ring, or starts at an old revision, gets its events from the
+//! store. This stage does those reads, so that they delay neither the apply stage nor the runtime.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Automatic compaction by the leader (`--auto-compaction-mode`, `--auto-compaction-retention`).
 //!
-//! [`Compactor`] is a state machine without a clock. The task passes it the time and the current revision,
-//! and proposes the compactions that it returns.
+//! [`Compactor`] is a state machine without a clock. The task passes the time and the current revision to the
+//! compactor, and proposes the compactions that the compactor returns.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -86,7 +86,7 @@ enum Mode {
 struct Periodic {
     retention: Duration,
     interval: Duration,
-    /// Sampled revisions, oldest first. When full, they span the retention period.
+    /// Sampled revisions, oldest first. Once there are `samples_max` of them, they span the retention period.
     samples: VecDeque<i64>,
     samples_max: usize,
     next_sample: Duration,
@@ -195,7 +195,7 @@ impl Periodic {
     }
 }
 
-/// Returns the deadline after `planned`. Counts from `planned`, because ticks jitter and the next one could
+/// Returns the deadline after `planned`. Counts from `planned`, because ticks jitter and the next tick could
 /// just miss a deadline counted from `now`. Counts from `now` only if a whole interval was missed.
 fn following(planned: Duration, interval: Duration, now: Duration) -> Duration {
     let next = planned + interval;

@@ -23,14 +23,14 @@ use crate::state::version::{downgrade_target, own_version};
 /// How often versions are compared. Source: etcd `server/etcdserver/server.go`.
 const VERSION_INTERVAL: Duration = Duration::from_secs(4);
 
-/// The shorter interval used in a new cluster until all members have answered.
+/// How often versions are compared in a new cluster, until all members have reported their versions.
 const FIRST_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Timeout of a version request. A member that misses it is asked again at the next check.
+/// Timeout of a version request. A member that does not answer in time is asked again at the next check.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
-/// The version of a new cluster until all members have answered.
-/// Source: etcd `api/version/version.go`, `MinClusterVersion`.
+/// The version of a new cluster until all members have reported their versions. Source: etcd
+/// `api/version/version.go`, `MinClusterVersion`.
 const VERSION_MIN: Version = Version::new(3, 0);
 
 /// The oldest storage version that is recorded in the database file.
@@ -92,8 +92,8 @@ async fn update_cluster_version(server: &Server, local: &Local) {
     }
 }
 
-/// Returns the cluster version to propose, or `None` for no change. `lowest` is `None` if a member did not
-/// answer.
+/// Returns the cluster version to propose, or `None` for no change. `lowest` is the lowest version among the
+/// members, or `None` if a member did not answer.
 fn wanted_version(cluster: &Cluster, lowest: Option<Version>) -> Option<Version> {
     let Some(present) = cluster.version() else { return Some(lowest.unwrap_or(VERSION_MIN)) };
     let lowest = lowest?;
@@ -103,7 +103,7 @@ fn wanted_version(cluster: &Cluster, lowest: Option<Version>) -> Option<Version>
     (lowest > present).then_some(lowest)
 }
 
-/// Fetches the versions of all members' binaries. Returns `None` if one does not answer.
+/// Fetches the versions of all members' binaries. Returns `None` if any member does not answer.
 async fn member_versions(server: &Server, local: &Local) -> Option<Vec<Version>> {
     let cluster = server.cluster();
     let mut asked = JoinSet::new();

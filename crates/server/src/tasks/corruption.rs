@@ -154,7 +154,7 @@ pub async fn compare_keys(server: Server, local: Arc<Local>) {
     );
     let mut ticks = interval(pause);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Skip the first tick, which fires at once: the data has just been read.
+    // Skip the first tick, which fires at once: the member has just read its data at start.
     ticks.tick().await;
     loop {
         ticks.tick().await;
@@ -196,7 +196,8 @@ pub async fn compare_compactions(server: Server, local: Arc<Local>, store: Arc<S
             looked_at += 1;
             let peers = peer_hashes(&server, &local, own.revision).await;
             let Some(verdict) = find_corrupt_members(server.member_id(), &own, &peers) else { continue };
-            // A mismatch is compared again next time, so that a disarmed alarm comes back.
+            // Only a match advances `compared`. The next check finds a mismatch again, so a disarmed alarm is
+            // raised again.
             if verdict.is_empty() {
                 tracing::info!(
                     number_of_peers_checked = peers.len(),
@@ -216,7 +217,7 @@ pub async fn compare_compactions(server: Server, local: Arc<Local>, store: Arc<S
 }
 
 /// Returns the members that disagree with the majority's hash of one compaction. Returns `None` if all
-/// comparable hashes agree but some peer's is missing.
+/// comparable hashes agree but some peer gave no comparable hash.
 fn find_corrupt_members(me: MemberId, own: &KvHash, peers: &[PeerHash]) -> Option<Vec<MemberId>> {
     let own_compact = own.compact_revision.map_or(-1, Revision::to_wire);
     let mut by_hash = BTreeMap::from([(own.hash, vec![me])]);

@@ -10,7 +10,7 @@ use crate::requests::server::Server;
 use crate::state::shared::{Local, Store};
 use crate::tasks::lease_expiry::LEASE_INTERVAL;
 
-/// Proposes due checkpoints while this member leads, if the feature gate `LeaseCheckpoint` is on.
+/// Proposes due lease checkpoints while this member leads, if the feature gate `LeaseCheckpoint` is on.
 pub async fn checkpoint_leases(server: Server, local: Arc<Local>, store: Arc<Store>) {
     if local.config.lease_checkpoint_interval.is_none() {
         return;

@@ -55,7 +55,8 @@ async fn revoke_expired(server: Server, id: LeaseId, term: Term) {
     let revoke = Command::LeaseRevoke(LeaseRevokeRequest { id: id.0 });
     match server.as_root().propose_as_leader(term, revoke).await {
         Ok(_) => server.metrics().server.lease_expired.inc(),
-        // A client has revoked it, or the next leader decides.
+        // A client has already revoked the lease, or this member lost its leadership and the next leader
+        // decides whether the lease has expired.
         Err(Error::LeaseNotFound | Error::NotLeader) => {}
         // The lease stays expired, so a later check retries.
         Err(error) => tracing::warn!(lease_id = %id, %error, "failed to revoke lease"),

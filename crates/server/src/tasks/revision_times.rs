@@ -1,4 +1,6 @@
-//! Keeps the times of recent revisions across restarts. The file exists while kube-apiserver compacts the store.
+//! Keeps the times of recent revisions across restarts, in the file `member/revision-times`. The space policy
+//! needs them to choose a revision to compact at. The file exists only while kube-apiserver compacts the
+//! store.
 //!
 //! Each line has a Unix time in seconds and the revision at that time. The file is not synced, because a lost line
 //! only delays a compaction.
@@ -13,7 +15,7 @@ use space::Sample;
 use crate::state::shared::Local;
 
 const FILE_NAME: &str = "revision-times";
-/// Several times the size of the policy's samples.
+/// The most bytes read from the file: several times what the space policy's samples take.
 const FILE_BYTES_MAX: usize = 64 << 10;
 
 /// Returns the saved samples up to the time and revision `now`, or `None` if there is no readable file.
@@ -33,8 +35,9 @@ pub async fn load(local: &Local, now: Sample) -> Option<Vec<Sample>> {
     }
 }
 
-/// Replaces or removes the file. `now` is the current time on the samples' clock. They are converted to the wall
-/// clock, which may have been adjusted since the member started.
+/// Writes `samples` to the file, or removes the file if `samples` is `None`. `now` is the current time on the
+/// samples' clock. The samples' times are converted to the wall clock, which may have been adjusted since the
+/// member started.
 pub async fn save(local: &Local, samples: Option<Vec<Sample>>, now: Duration) {
     let wall_now = local.clock.unix_time();
     // Rounding up keeps a revision from seeming older than it is.
@@ -44,7 +47,7 @@ pub async fn save(local: &Local, samples: Option<Vec<Sample>>, now: Duration) {
         let text: String =
             samples.iter().map(|(time, revision)| format!("{} {revision}\n", secs(*time))).collect();
         let file = disk.open(&path, OpenMode::Create)?;
-        // A torn overwrite could pair an old time with a newer revision.
+        // Truncate first, because a torn overwrite could pair an old time with a newer revision.
         file.set_len(0)?;
         file.write_at(text.as_bytes(), 0)
     };
@@ -63,7 +66,8 @@ async fn with_file<T: Send + 'static>(
     local.background.run(FILE_NAME, work).await.map_err(io::Error::other)?
 }
 
-/// Stops at the first line that is malformed, out of order or later than `now`.
+/// Returns the samples in `text`. Stops at the first line that is malformed, out of order or later than
+/// `now`.
 fn parse(text: &str, now: Sample) -> Vec<Sample> {
     let sample = |line: &str| {
         let (secs, revision) = line.strip_suffix('\n')?.split_once(' ')?;

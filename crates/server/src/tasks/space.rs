@@ -23,8 +23,8 @@ use crate::state::space::COMPACT_REV_KEY;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Proposes the alarm on behalf of the apply stage, which cannot wait for a proposal.
-/// Requests during a proposal are merged into it.
+/// Proposes the NOSPACE alarm on behalf of the apply stage, which cannot wait for a proposal. Requests for
+/// the alarm that arrive while a proposal is pending cause no second proposal.
 pub async fn raise_alarm_when_wanted(server: Server, files: Arc<Files>) {
     let wanted = &files.no_space_alarm_wanted;
     let mut requests = wanted.subscribe();
@@ -44,7 +44,8 @@ pub async fn follow_policy(server: Server, local: Arc<Local>, files: Arc<Files>)
     };
     let saved = revision_times::load(&local, (now(), server.view().revision().get())).await;
     let mut policy = Policy::new(retention, saved, now());
-    // The backend holds the receiver while it makes an automatic copy. Dropping the sender cancels the copy.
+    // The backend holds the receiver while it runs an automatic defragmentation. Dropping the sender cancels
+    // the defragmentation.
     let mut copy: Option<oneshot::Sender<()>> = None;
     loop {
         let peers =
@@ -104,7 +105,8 @@ fn observe(server: &Server, files: &Files, now: Duration) -> Observation {
     }
 }
 
-/// Leaves out the members that give no answer, such as Go's etcd.
+/// Asks each connected peer which maintenance it runs or waits to run. Leaves out peers that give no answer,
+/// such as Go's etcd.
 async fn ask_activities(server: &Server, network: &dyn Network) -> Vec<(u64, Activity)> {
     let (cluster, mut answers) = (server.cluster(), Vec::new());
     for member in cluster.members().filter(|member| is_connected(server, network, member.id)) {
@@ -122,7 +124,8 @@ fn is_connected(server: &Server, network: &dyn Network, id: MemberId) -> bool {
     id != server.member_id() && network.active_for(id).is_some()
 }
 
-/// Chooses the voter with room that has been connected the longest. Go's etcd is taken to have room.
+/// Transfers leadership to the longest-connected voter whose disk is not nearly full. Go's etcd does not
+/// report on its disk, and is assumed to have room.
 async fn hand_over(server: &Server, network: &dyn Network) {
     let cluster = server.cluster();
     let mut voters: Vec<_> =

@@ -15,7 +15,8 @@ use crate::state::shared::{Local, Store};
 
 const TURN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Above this rate, turns are rarer. More writes then share each leaf of the index, which lowers the cost of each.
+/// Above this write rate the worker waits [`BUSY_TURN_INTERVAL`] between turns. A turn then finds more writes
+/// in each leaf of the key index, which lowers the cost per write.
 const BUSY_WRITES_PER_SEC: u64 = 10_000;
 const BUSY_TURN_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -61,7 +62,8 @@ impl Worker for UsageWorker {
     }
 }
 
-/// Updates the series of the ranked kinds, and removes those of kinds that left the ranking.
+/// Updates the metric series of each kind of Kubernetes object in the report's ranking. Removes the series of
+/// kinds that left the ranking.
 fn update_metrics(metrics: &UsageMetrics, previous: &Report, report: &Report) {
     let UsageMetrics { objects, live_bytes, history_bytes, growth_bytes, writes } = metrics;
     let mut unassigned_writes = report.total.writes - previous.total.writes;
@@ -71,7 +73,8 @@ fn update_metrics(metrics: &UsageMetrics, previous: &Report, report: &Report) {
         live_bytes.with_label_values(&[kind]).set(figures.live_bytes as i64);
         history_bytes.with_label_values(&[kind]).set(figures.history_bytes as i64);
         growth_bytes.with_label_values(&[kind]).set(figures.growth_bytes);
-        // A kind that enters or leaves the ranking moves its earlier writes. They must not count again.
+        // When a kind enters or leaves the ranking, its earlier writes move between its own row and `other`.
+        // The cap at the total of new writes keeps them from counting again.
         let before = previous.remove(kind).unwrap_or_default();
         let new_writes = figures.writes.saturating_sub(before.writes).min(unassigned_writes);
         unassigned_writes -= new_writes;

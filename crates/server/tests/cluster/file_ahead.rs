@@ -13,7 +13,8 @@ fn config(n: usize) -> Config {
     crate::config(n, &[0, 1, 2], ClusterState::New)
 }
 
-/// Returns a cluster and its stopped member, which has 31 keys in its file and one in its log.
+/// Returns a cluster and the position of its stopped member, which has 31 keys in its database file and one
+/// in its log.
 async fn with_file_ahead() -> (Cluster, usize) {
     let mut cluster = Cluster::of(3).await;
     let late = (cluster.leader().await + 1) % 3;
@@ -37,7 +38,7 @@ async fn with_file_ahead() -> (Cluster, usize) {
     (cluster, late)
 }
 
-/// The commit index must not be raised beyond the log. That made etcd before 3.7.4 unable to start again.
+/// The commit index must not be raised beyond the log. etcd before 3.7.4 did so, and could not start again.
 #[test]
 fn a_new_cluster_can_be_forced_from_a_file_ahead_of_its_log() {
     runtime().block_on(async {
@@ -53,7 +54,7 @@ fn a_new_cluster_can_be_forced_from_a_file_ahead_of_its_log() {
     });
 }
 
-/// An etcd follower can leave this state if it is killed while writing its WAL.
+/// An etcd follower can leave its database file ahead of its log if it is killed while writing the log.
 #[test]
 fn a_file_ahead_of_its_log_is_accepted_only_if_etcd_wrote_it() {
     runtime().block_on(async {

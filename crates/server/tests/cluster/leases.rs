@@ -64,7 +64,7 @@ fn start_member(wires: &Wires, n: usize) -> Server {
         log: wal::Options { segment_bytes: 1 << 20, zero_ahead_bytes: 512 },
         ..Environment::default()
     };
-    // A start blocks on the runtime, which the runtime's own thread must not do.
+    // `Stages::assemble` blocks on the runtime, so it must not run on the runtime's own thread.
     let runtime = Handle::current();
     let starting = std::thread::spawn(move || Stages::assemble(config, environment, &runtime));
     let (server, mut stages) = starting.join().expect("no panic").expect("it starts");
@@ -116,7 +116,8 @@ async fn a_keep_alive_that_clears_a_checkpoint_notices_a_revoke() {
     let Simulated { leader, .. } = Simulated::start().await;
     let (id, other) = (grant(&leader, 100).await, grant(&leader, 100).await);
     sleep(Duration::from_secs(5)).await;
-    // This confirms the leadership, so the next keep-alive reads its lease at once.
+    // Renewing the other lease confirms the leadership, so the next keep-alive reads its lease without
+    // waiting for a read index.
     leader.lease_renew(other).await.expect("renewed");
     let (revoked, renewed) = tokio::join!(biased; leader.lease_revoke(id), leader.lease_renew(id));
     revoked.expect("revoked");

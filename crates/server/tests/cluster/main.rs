@@ -138,7 +138,7 @@ impl Cluster {
                         );
                         return;
                     }
-                    // It lost the leadership before the transfer; retry.
+                    // The leader lost its leadership first, or the transfer timed out; retry.
                     Err(Error::NotLeader | Error::TimeoutLeaderTransfer) => {}
                     Err(error) => panic!("{error}"),
                 }
@@ -245,7 +245,7 @@ fn three_members_agree_and_every_one_serves_reads_and_writes() {
     });
 }
 
-/// Go's client retries a write after this error, so the first attempt must never be applied.
+/// Go's client retries a write that fails with `NeverProposed`, so the first attempt must never be applied.
 #[test]
 fn a_write_that_no_leader_took_in_time_is_never_made() {
     runtime().block_on(async {
@@ -267,7 +267,8 @@ fn a_write_that_no_leader_took_in_time_is_never_made() {
     });
 }
 
-/// With checkpoints, a new leader continues from the remaining time, and a renewal restores the full TTL.
+/// With lease checkpoints, a new leader continues from the remaining time, and a renewal restores the full
+/// TTL.
 #[test]
 fn the_remaining_ttl_survives_a_leader_change() {
     runtime().block_on(async {
@@ -344,7 +345,7 @@ fn a_member_over_its_quota_raises_an_alarm_whoever_writes() {
     });
 }
 
-/// If it were dropped silently, its client would wait for the timeout.
+/// If the proposal were dropped silently, its client would wait for the timeout.
 #[test]
 fn a_proposal_is_rejected_if_the_queue_to_the_leader_is_full() {
     runtime().block_on(async {
@@ -387,7 +388,8 @@ fn a_member_that_was_cut_off_for_long_catches_up_by_snapshot() {
         cluster.wires.cut(cluster.id(far));
         let cut_off = cluster.server(far).clone();
         let lost = tokio::spawn(async move { put(&cut_off, "k0", "lost").await });
-        // Large values, because raft gets the applied index, and trims its log, once per 256 KiB.
+        // Use large values, because raft trims its log only when it receives the applied index, once per 256
+        // KiB applied.
         let value = "v".repeat(4096);
         for n in 0..400 {
             put_with_retries(cluster.server(near), &format!("k{n}"), &value).await;
@@ -396,10 +398,11 @@ fn a_member_that_was_cut_off_for_long_catches_up_by_snapshot() {
         cluster.leader().await;
         assert_eq!(count(cluster.server(far)).await, 400);
         assert!(cluster.wires.snapshots() > 0);
-        // The snapshot makes the put's outcome unknown, so it is answered long before its own timeout.
+        // The snapshot makes the put's outcome unknown, so the put is answered long before its own timeout.
         let outcome = timeout(Duration::from_secs(2), lost).await.expect("answered with the snapshot");
         let outcome = outcome.expect("no panic");
-        // It succeeds if a slow member lost its leader first and parked the put.
+        // The put succeeds if the cut-off member had already lost its leader, and so parked the put until the
+        // network healed.
         let is_expected = matches!(outcome, Ok(()) | Err(Error::Timeout | Error::TimeoutLeaderFailure));
         assert!(is_expected, "{outcome:?}");
         cluster.agree().await;
@@ -426,7 +429,7 @@ fn members_join_as_learners_are_promoted_and_leave() {
         };
         assert_eq!(add(0, "nonsense".to_owned(), JoinAs::Voter).await.map(drop), Err(Error::BadMemberUrls));
         assert_eq!(add(0, url(1), JoinAs::Learner).await.map(drop), Err(Error::PeerUrlExists));
-        // An earlier attempt that timed out may have added it.
+        // An earlier attempt that timed out may have added the learner.
         let outcome = add(0, url(3), JoinAs::Learner).await.map(drop);
         assert!(matches!(outcome, Ok(()) | Err(Error::PeerUrlExists)), "{outcome:?}");
         let members =
@@ -470,7 +473,7 @@ fn members_join_as_learners_are_promoted_and_leave() {
         let gone = cluster.id(leader);
         let mut stopping = cluster.server(leader).stopping();
         match with_retries(|| cluster.server(3).member_remove(gone)).await {
-            // An earlier attempt that timed out may have removed it.
+            // An earlier attempt that timed out may have removed the member.
             Ok(_) | Err(Error::MemberNotFound) => {}
             Err(error) => panic!("{error}"),
         }
@@ -484,7 +487,7 @@ fn members_join_as_learners_are_promoted_and_leave() {
     });
 }
 
-/// All members of a cluster that is shut down stop at about the same time.
+/// When a whole cluster is shut down, the other members may be gone before the leader can hand over.
 #[test]
 fn a_leader_without_a_quorum_stops_without_waiting_for_a_successor() {
     runtime().block_on(async {

@@ -50,7 +50,8 @@ fn a_disarmed_corrupt_alarm_is_raised_again_while_the_hashes_differ() {
         for _ in 0..3 {
             let raised = async {
                 while server.alarms().is_empty() {
-                    // The falsified hash is only seen by the other members, so the leadership must stay here.
+                    // Only the leader compares hashes, and the corrupt member does not see its own hash
+                    // falsified. So keep the leadership on `server`.
                     cluster.server(cluster.leader().await).move_leader(server.member_id()).await.ok();
                     sleep(Duration::from_millis(5)).await;
                 }

@@ -25,7 +25,7 @@ struct State {
     snapshots: usize,
     /// `Some` while the messages that complete a leadership transfer are delayed.
     delayed_transfers: Option<Vec<Message>>,
-    /// This member reports wrong hashes.
+    /// The member whose hashes are falsified on their way to other members.
     corrupt: Option<MemberId>,
 }
 
@@ -111,7 +111,7 @@ impl Link for WireEnd {
         let to = MemberId(message.to);
         match self.reach(to) {
             Some(server) => {
-                // On a real network a removed member learns this when it opens a stream.
+                // On a real network a removed member learns of its removal when it opens a stream.
                 if server.receive(message) == Err(ReceiveError::SenderRemoved)
                     && let Some(own) = self.own()
                 {

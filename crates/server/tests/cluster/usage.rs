@@ -9,7 +9,8 @@ use tokio::time::{sleep, timeout};
 use crate::maintenance::compact_all;
 use crate::{Cluster, PATIENCE, config, put_with_retries, runtime, with_retries};
 
-/// Waits until the report is current. Returns the objects, live bytes and history bytes of the events.
+/// Waits until the report is current. Returns the objects, live bytes and history bytes of the Kubernetes
+/// events.
 async fn events(server: &Server) -> [u64; 3] {
     with_retries(|| server.linearizable_view()).await.expect("a view");
     let counted = async {

@@ -8,8 +8,8 @@ use super::ApplyStage;
 use crate::error::Error;
 use crate::state::inputs::RaftInput;
 
-/// How long a removed member keeps running, so that it can inform the others that its removal is committed.
-/// Source: etcd `server/etcdserver/server.go`.
+/// How long a removed member keeps running, so that it can inform the other members that its removal is
+/// committed. Source: etcd `server/etcdserver/server.go`.
 const REMOVED_LINGERS: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// A configuration change decoded from an entry.

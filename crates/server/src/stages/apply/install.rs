@@ -23,8 +23,8 @@ pub struct Installing {
 }
 
 impl Installing {
-    /// Returns `Ok(None)` while the installation is running, and `Err` if the member stopped before it
-    /// finished.
+    /// Returns `Ok(None)` while the installation is running, and `Err` if the member stopped before the
+    /// installation finished.
     pub fn poll(&self) -> Result<Option<Installed>, ()> {
         match self.installed.try_recv() {
             Ok(installed) => Ok(Some(installed)),
@@ -79,7 +79,7 @@ impl ApplyStage {
         let old = self.state.replace_with(state);
         self.free(old);
         shared.files.space.count_tombstones(&shared.store.views.load());
-        // The leader may have sent its file in the middle of a compaction.
+        // The leader may have sent its database file in the middle of a compaction.
         self.index_compaction = IndexCompactionState::Unfinished;
         *shared.store.lessor.lock() = lessor;
         shared.store.alarms.store(Arc::new(self.state.alarms.clone()));

@@ -36,17 +36,18 @@ pub use conf_change::member_change_of;
 /// A batch takes no more input once it has this many entries. Bounds the latency of its first entry.
 const ENTRIES_PER_BATCH: usize = 4096;
 
-/// A follower with more unapplied entries than this is catching up. Normal load stays below it, because
-/// proposals are rejected at a smaller gap.
+/// A follower with more unapplied entries than this is catching up. Normal load never gets this far, because
+/// proposals are already rejected at a smaller number of unapplied entries.
 const FAR_BEHIND: u64 = 10_000;
 
-/// Number of keys per turn from which compacted history is removed in the index.
+/// Each turn removes the compacted history of about this many keys from the key index.
 const INDEX_SLICE: usize = 512;
-/// The pause between two such turns without input, so that a large index does not occupy a CPU for seconds.
+/// The pause between two slices of index compaction while no input arrives, so that a large index does not
+/// occupy a CPU for seconds.
 const INDEX_PAUSE: Duration = Duration::from_micros(500);
 
-/// Progress is reported to raft after this many applied bytes: a quarter of raft's limit on unapplied
-/// entries.
+/// The applied index is reported to raft after this many applied bytes: a quarter of raft's limit on
+/// unapplied entries.
 const UNREPORTED_BYTES_MAX: usize = 256 << 10;
 
 /// Limit on the bytes of applied entries that are not yet in the database file. Above it the stage pauses and
@@ -62,7 +63,8 @@ const INSTALLATION_POLL: Duration = Duration::from_millis(2);
 /// How often an idle stage checks whether it may compact the index.
 const PLAN_POLL: Duration = Duration::from_millis(20);
 
-/// Bytes counted per entry in addition to its data. Larger than the overhead that raft counts.
+/// Bytes counted per entry in addition to its data. Larger than raft's own overhead per entry, so that the
+/// applied index is reported before raft reaches its limit.
 const ENTRY_OVERHEAD_BYTES: usize = 32;
 
 /// The first release that writes no v2 requests to the log.
@@ -82,14 +84,14 @@ pub struct ApplyStage {
     snapshot_index: Index,
     /// Set by a configuration change since the last batch.
     conf_state_changed: bool,
-    /// Whether raft needs the applied index at once, because it accepts no further configuration change until
-    /// then. Set by every such change, even a rejected one, and by the first entry of a term, which may
-    /// follow a change from an earlier leader.
+    /// Whether raft needs the applied index at once, because raft accepts no configuration change until it
+    /// knows that the previous change is applied. Set by every configuration change, even a rejected one, and
+    /// by the first entry of a term, which may follow a change from an earlier leader.
     raft_waits: bool,
     /// Whether the key index still holds compacted history.
     index_compaction: IndexCompactionState,
-    /// The index is compacted only once this plan has ended. The plan keeps all replaced nodes in memory, which
-    /// could double the size of the index.
+    /// The compaction plan that must drop its copy of the key index before the index is compacted. That copy
+    /// would keep every replaced tree node in memory, which could double the size of the index.
     awaited_plan: Weak<()>,
     answers: Vec<(u64, Result<Outcome, Error>)>,
     /// Bytes of entries applied since the last report to raft.
@@ -99,10 +101,10 @@ pub struct ApplyStage {
     /// A snapshot that the backend thread is installing: nothing is applied meanwhile.
     installing: Option<Installing>,
     notices: CommitNotices,
-    /// Corrected member records of an installed file, written with the next batch. A restart before that
-    /// computes them again.
+    /// Corrected member records of an installed database file, written with the next batch. If the member
+    /// restarts before that batch is folded, it computes the corrections again.
     corrections: Vec<storage::Write>,
-    /// The last request of the v2 API that the log still holds.
+    /// Index of the last request of the v2 API that the log still holds.
     last_v2_request: Option<Index>,
 }
 
@@ -111,8 +113,8 @@ impl TakesTurns for ApplyStage {
 
     /// Applies one batch and compacts one slice of the key index. A fatal error stops the member.
     ///
-    /// The index is also compacted in turns without input. Otherwise a store with many keys and few writes
-    /// would not finish before the next compaction starts over.
+    /// The index is also compacted in turns without input. Otherwise, with many keys and few writes, the next
+    /// compaction would restart the index compaction before it had finished.
     fn turn(&mut self) -> Flow {
         if let Some(installing) = self.installing.take() {
             match installing.poll() {
@@ -259,7 +261,8 @@ impl ApplyStage {
                 pace.after_unstoppable_step();
             }
         }
-        // Checked here and not after an installation: a received file may be ahead of raft's commit index.
+        // This holds after applying entries, but not right after an installation: a received database file
+        // may be ahead of raft's commit index.
         let (applied, committed) = (self.applied.index, self.shared.consensus.raft.committed());
         assert!(applied <= committed, "applied index {applied} is past the commit index {committed}");
         self.publish(bytes)?;
@@ -280,9 +283,9 @@ impl ApplyStage {
         });
     }
 
-    /// Returns whether this is a follower that is catching up after a restart or a snapshot. It is throttled
-    /// to leave CPU time to the members that serve. A leader or lone member is not, because clients wait for
-    /// it.
+    /// Returns whether this is a follower that is catching up after a restart or a snapshot. Such a follower
+    /// is throttled, to leave CPU time to the members that serve. A leader or lone member is never throttled,
+    /// because clients wait for it.
     fn is_far_behind(&self) -> bool {
         let shared = &self.shared;
         let behind = shared.consensus.raft.committed().distance_from(self.applied.index);
@@ -309,8 +312,8 @@ impl ApplyStage {
         let position = Applied { index: entry.index, term: entry.term };
         assert_eq!(position.index, self.applied.index.next(), "an entry was left out or applied twice");
         match entry.kind {
-            // Compat: a leader's first entry, or a configuration change that raft replaced with an empty
-            // entry.
+            // Compat: an empty entry is a leader's first entry, or stands for a configuration change that
+            // raft dropped.
             EntryKind::Normal if entry.data.is_empty() => self.promote_lessor_if_leader(position.term),
             EntryKind::Normal => self.apply_request(position.index, entry.data)?,
             EntryKind::ConfChange | EntryKind::ConfChangeV2 => self.apply_conf_change(&entry)?,
@@ -320,9 +323,11 @@ impl ApplyStage {
         Ok(())
     }
 
-    /// Promotes the lessor if this member leads in `term`. From then on it decides when leases expire.
+    /// Promotes the lessor if this member leads in `term`. From then on this member decides when leases
+    /// expire.
     fn promote_lessor_if_leader(&mut self, term: Term) {
-        // Check under the lock: the raft stage publishes a loss of leadership before it demotes the lessor.
+        // Check the leadership under the lessor's lock. The raft stage publishes a loss of leadership before
+        // it demotes the lessor, so a promotion cannot undo that demotion.
         let mut lessor = self.shared.store.lessor.lock();
         if self.shared.consensus.is_leader()
             && self.shared.consensus.raft.term() == term
@@ -342,7 +347,8 @@ impl ApplyStage {
         let chunk = self.state.store.publish();
         if let Some(plan) = &effects.compaction {
             tracing::info!(revision = plan.revision().get(), "compact tree index");
-            // Overlapping compactions must not postpone it for ever.
+            // An unfinished index compaction does not wait for this newer plan. Otherwise overlapping
+            // compactions could postpone the index compaction for ever.
             if self.index_compaction == IndexCompactionState::Done {
                 self.awaited_plan = plan.lifetime();
             }
@@ -366,7 +372,8 @@ impl ApplyStage {
             compaction: effects.compaction,
         };
         self.shared.files.batches_to_backend.send(batch).ok();
-        // After the batch is sent: a caller that sees this index may rely on the backend having the batch.
+        // Publish the applied index only after sending the batch. A caller that sees the index may rely on
+        // the backend having the batch.
         self.shared.consensus.raft.set_applied(self.applied.index, self.applied.term);
         if let Some(index) = unreadable {
             let (applied, conf_state) = (self.applied.index, self.conf_state.clone());
@@ -381,11 +388,11 @@ impl ApplyStage {
         Ok(())
     }
 
-    /// Reports the applied index to raft if that is due.
+    /// Reports the applied index to raft if a report is due.
     ///
-    /// Waking raft for every batch is costly, so normally this happens once per [`UNREPORTED_BYTES_MAX`]. It
-    /// happens at once if raft is waiting: to release a large entry, to accept a configuration change, or to
-    /// start an election.
+    /// Waking raft for every batch is costly, so normally there is one report per [`UNREPORTED_BYTES_MAX`].
+    /// The report is sent at once if raft needs it to hand out a large entry for applying, to accept a
+    /// configuration change, or to start an election.
     fn report_applied(&mut self) {
         let raft = &self.shared.consensus.raft;
         let is_awaited =
@@ -399,7 +406,7 @@ impl ApplyStage {
     }
 
     /// Returns the index of the last v2 request and forces a checkpoint, once no 3.5 member is left. The log
-    /// must be dropped up to there, because etcd 3.7 cannot read such a request, from disk or from its
+    /// must be dropped up to that index, because etcd 3.7 cannot read a v2 request, from disk or from its
     /// leader.
     fn take_obsolete_v2_index(&mut self) -> Option<Index> {
         let is_gone = self.state.cluster.version().is_some_and(|version| version >= V2_REQUESTS_END);

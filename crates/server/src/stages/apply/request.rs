@@ -54,10 +54,11 @@ impl ApplyStage {
         let metrics = &self.shared.local.metrics.server;
         let took = started.elapsed();
         metrics.apply_duration.with_label_values(&["v3", name, success]).observe(took.as_secs_f64());
-        // Timed per request, because a healthy batch of thousands of requests may exceed the limit.
+        // Timed per request, because a healthy batch of thousands of requests may exceed the threshold of the
+        // warning.
         self.shared.local.warn_when_slow(took, "", || (name.to_owned(), None));
         let applied = applied.map_err(answer_error);
-        // Compat: etcd does not count a compacted revision as a failure.
+        // Compat: etcd logs no failure for a request that names a compacted revision.
         if let Err(error) = &applied
             && *error != Error::Compacted
         {
@@ -104,7 +105,8 @@ impl ApplyStage {
                     match alarm_action {
                         // Compat: counted even if the alarm was already active.
                         Some(AlarmAction::Activate) => gauge.inc(),
-                        // Concurrent writes each raise the alarm, and an alert on the gauge must end with it.
+                        // Concurrent writes may each raise the alarm and increment the gauge. Reset the
+                        // gauge, so that a monitoring alert ends when the alarm is disarmed.
                         Some(AlarmAction::Deactivate) if is_automatic => gauge.set(0),
                         Some(AlarmAction::Deactivate) => gauge.dec(),
                         Some(AlarmAction::Get) | None => {}

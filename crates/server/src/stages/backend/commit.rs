@@ -16,7 +16,8 @@ pub fn measured(tx: WriteTx, metrics: &DiskMetrics, syncs: &SlowSyncs) -> bolt::
         let total = match finished {
             CommitPhase::Rebalance => &mut rebalance,
             CommitPhase::Spill => &mut spill,
-            // The disk is judged by the sync of the meta page alone, because the first sync grows with the batch.
+            // Only the write and sync of the meta page can mark the disk as slow, because the time for the
+            // data pages grows with the batch.
             CommitPhase::WritePages => {
                 syncs.begin();
                 &mut write

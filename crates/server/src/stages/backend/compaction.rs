@@ -77,7 +77,7 @@ impl Compaction {
         let step = match hasher {
             Ok(hasher) => Step::Hashing(hasher),
             Err((error, plan)) => {
-                // The corruption check then has no hash of this member for this revision.
+                // Without the hash, the corruption check cannot compare this member at this revision.
                 tracing::warn!(%error, "failed to start the hash thread; compacting without a hash");
                 Step::Deleting(plan.into_job())
             }

@@ -1,8 +1,8 @@
 //! Makes a defragmented copy of the database file and updates it while writes continue.
 //!
 //! During the copy the `key` bucket is append-only, because revisions grow and compactions pause. So the copy
-//! only lacks the records after its newest one. The other buckets can change anywhere, but are small and are
-//! compared once, at the end.
+//! lacks only the records that are newer than its last record. The other buckets can change anywhere, but are
+//! small and are compared once, at the end.
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
@@ -14,7 +14,8 @@ use storage::Bucket;
 
 use super::defrag::io_error;
 
-/// The most bytes of keys and values per transaction on the copy. Bounds its memory use and the size of each sync.
+/// The most bytes of keys and values per transaction on the copy. Bounds the transaction's memory use and the
+/// size of each sync.
 const SLICE_BYTES: usize = 1 << 20;
 
 /// Called between slices. It may sleep, or return `Break` to cancel the copy.
@@ -32,7 +33,7 @@ pub fn copy_to(disk: &dyn Disk, tx: &ReadTx, path: &Path, after_slice: AfterSlic
 /// A copy that may lack recent writes. After a crash the next start deletes it.
 pub struct Copy {
     db: Db,
-    /// Key of its newest record; `None` when it has none.
+    /// Key of the copy's newest record; `None` if the copy has no records.
     newest: Option<Vec<u8>>,
 }
 
@@ -143,7 +144,7 @@ fn advance<'tx>(cursor: Option<&mut Cursor<'tx>>) -> bolt::Result<Option<Entry<'
     cursor.map_or(Ok(None), Cursor::next)
 }
 
-/// Changes of one bucket, in transactions of limited size.
+/// Writes changes to one bucket of the copy, and commits them after every [`SLICE_BYTES`].
 struct SliceWriter<'a> {
     db: &'a Db,
     bucket: &'a [u8],

@@ -26,15 +26,16 @@ use crate::state::inputs::DefragReply;
 /// The copier stops after a pass of at most this size. The backend thread can copy the remainder quickly.
 const NEAR_BYTES: u64 = 1 << 20;
 
-/// Limit on the passes after the first. If writers still outpace the copy then, folds pause for a long last
-/// pass.
+/// Limit on the passes after the first. If writers still outpace the copy after this many passes, the last
+/// pass is long, and folds pause during it.
 const PASSES_MAX: usize = 16;
 
 /// A request for a defragmentation that has not begun.
 pub struct DefragRequest {
     reply: DefragReply,
-    /// The newest compaction that was unfinished when the request arrived. The copy waits for it, because it would
-    /// otherwise keep the history that the caller wants to free. Later compactions do not delay the copy.
+    /// The newest compaction that was unfinished when the request arrived. The copy waits for that
+    /// compaction, or it would contain the history that the caller wants to free. Later compactions do not
+    /// delay the copy.
     after_compaction: Option<Revision>,
 }
 
@@ -90,14 +91,16 @@ impl BackendStage {
         self.defrag_requests.push(DefragRequest { reply, after_compaction });
     }
 
-    /// Makes the waiting requests wait for the compaction of a newly installed file instead.
+    /// Makes the queued requests wait for the unfinished compaction of a newly installed database file. The
+    /// installation has dropped the compactions that they waited for.
     pub(super) fn renew_defrag_requests(&mut self) {
         for request in std::mem::take(&mut self.defrag_requests) {
             self.request_defrag(request.reply);
         }
     }
 
-    /// Starts one defragmentation for all requests that no longer wait for a compaction, or else an automatic one.
+    /// Starts one defragmentation for all requests that no longer wait for a compaction, or else a requested
+    /// automatic defragmentation.
     pub(super) fn start_defrag_when_due(&mut self) {
         if matches!(self.mode, Mode::Serving) {
             let is_due = |request: &&DefragRequest| {
@@ -196,7 +199,8 @@ impl BackendStage {
             Ok(db) => match storage::replace_database(self.local.disk.as_ref(), &path, &self.path) {
                 Ok(()) => Ok(db),
                 Err(ReplaceError::Rename(error)) => Err(io_error("rename the copy", error)),
-                // Neither file may be written to now, so the member stops.
+                // A power cut could still undo the rename. Neither the copy nor the original may be written
+                // to, so the member stops.
                 Err(ReplaceError::SyncDir(error)) => {
                     self.publish_defrag_state();
                     return Err(io_error("sync the snap directory", error));
@@ -243,12 +247,13 @@ impl BackendStage {
         );
     }
 
-    /// Cancels a running copy. Its requests are queued again.
+    /// Cancels a running defragmentation and deletes its copy. Its requests are queued again.
     pub(super) fn abandon_defrag(&mut self) {
         if let Some(defrag) = self.mode.take_defrag() {
             match defrag.copier.stop() {
                 Ok(_) | Err(bolt::Error::Stopped) => {}
-                // If the file is corrupt and stays in use, the next attempt stops the member.
+                // If the database file is corrupt and stays in use, the next defragmentation stops the
+                // member.
                 Err(error) => tracing::error!(%error, path = %defrag.copy.display(), "failed to defragment"),
             }
             self.local.disk.remove_file(&defrag.copy).ok();

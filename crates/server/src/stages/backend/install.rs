@@ -57,7 +57,8 @@ impl BackendStage {
         self.folded = None;
         self.compaction = None;
         self.next_compactions.clear();
-        // The apply stage runs one installation at a time, so no deferred input is lost here.
+        // The apply stage runs one installation at a time, so this never overwrites the deferred inputs of an
+        // earlier installation.
         self.mode = Mode::Installing { deferred: Vec::new() };
         match self.replace_file(index) {
             Ok(db) => {

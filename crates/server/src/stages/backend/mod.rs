@@ -1,12 +1,12 @@
 //! The backend stage: owns the database file, which is a checkpoint of the write-ahead log.
 //!
-//! It folds batches from the apply stage into the file when the batch interval or limit is reached. No client
-//! waits for that. Between folds it deletes compacted records in slices. Hashing, reading a snapshot and
-//! copying for a defragmentation run on other threads.
+//! It folds batches from the apply stage into the file when the batch interval or limit is reached. No put
+//! waits for a fold. Between folds the stage deletes compacted records in slices. Hashing, reading a snapshot
+//! and copying for a defragmentation run on other threads.
 //!
 //! # Order of work
 //!
-//! - Folds wait only for an installation. Inputs that read the file cause a fold first.
+//! - Only the installation of a snapshot delays folds. Inputs that read the file cause a fold first.
 //! - Compactions run one at a time, in revision order. They pause during a defragmentation.
 //! - A defragmentation waits for the compactions that were unfinished when it was requested, for a running
 //!   defragmentation, and for an installation. Requests that become due together share one run.
@@ -58,7 +58,7 @@ pub(crate) use open::{options, warn_of_small_mapping};
 /// How many times per batch interval the waiting batches are checked against the batch limit.
 const POLLS_PER_INTERVAL: u32 = 4;
 
-/// The longest time between two turns, and between two measurements of the disks.
+/// The longest time between two turns, and between two measurements of the disks' free space.
 const IDLE: Duration = Duration::from_millis(250);
 
 /// The backend's connections to the other stages.
@@ -92,9 +92,10 @@ pub struct BackendStage {
     next_compactions: VecDeque<mvcc::CompactionPlan>,
     compaction_waiters: Vec<oneshot::Sender<()>>,
     mode: Mode,
-    /// Oldest first.
+    /// Requests for a defragmentation that has not begun, oldest first.
     defrag_requests: Vec<DefragRequest>,
-    /// Starts at the end of this turn, or not at all.
+    /// A request for an automatic defragmentation. It is dropped if the defragmentation cannot start at the
+    /// end of this turn.
     automatic_request: Option<oneshot::Receiver<()>>,
     next_measurement: Duration,
 }
@@ -109,7 +110,7 @@ enum Mode {
         /// Inputs to handle after the switch.
         deferred: Vec<BackendInput>,
     },
-    /// An operation on the file failed. Nothing may be written to it any more.
+    /// An operation on the database file failed. Nothing may be written to the file any more.
     Failed,
 }
 
@@ -198,7 +199,8 @@ impl BackendStage {
     /// input.
     pub fn turn(&mut self, first: Option<BackendInput>) -> Flow {
         let input = first.or_else(|| self.inputs.try_recv().ok());
-        // Receive batches after the input, so that all batches sent before it are included.
+        // Receive batches after the input, so that this turn includes every batch that was sent before the
+        // input.
         self.receive_batches();
         self.work(input).unwrap_or_else(|error| {
             self.local.fail(FailureKind::Database, format!("database file {}: {error}", self.path.display()));
@@ -237,7 +239,7 @@ impl BackendStage {
     }
 
     /// Waits for an input, the first batch, or the next deadline. Further batches are polled a few times per
-    /// interval, because a wake-up for each would cost more than the batch itself.
+    /// batch interval, because waking the thread would cost more than handling the batch.
     fn next_input(&mut self) -> Result<BackendInput, RecvTimeoutError> {
         let wait = self.time_to_next_task();
         if !self.waiting.is_empty() {
@@ -358,8 +360,9 @@ impl BackendStage {
         Ok(())
     }
 
-    /// Publishes the version only once it is durable. Operators replace the program as soon as they see it, and an
-    /// older etcd refuses a file with a newer version.
+    /// Writes the storage version, and publishes it only once it is durable. In a downgrade, operators
+    /// replace the program as soon as they see the lower version, and an older etcd refuses a file that still
+    /// has the higher one.
     fn set_storage_version(&mut self, version: Option<Version>) -> bolt::Result<()> {
         self.enqueue_own_write(match version {
             Some(version) => Write::meta(STORAGE_VERSION, version.to_string()),
@@ -431,7 +434,8 @@ impl BackendStage {
         let (file_disk, log_disk) =
             (self.local.disk.capacity(&config.snap_dir()), self.local.disk.capacity(&config.wal_dir()));
         self.next_measurement = self.local.clock.elapsed() + IDLE;
-        // During an installation, the tombstones that are counted belong to the old file.
+        // The room is not updated during an installation, because the count of tombstones still describes the
+        // old database file.
         if !self.mode.is_installing() {
             let (file_bytes, live_bytes) = (stats.size_bytes(), stats.live_bytes());
             self.files
@@ -483,7 +487,7 @@ impl BackendStage {
         let metrics = &self.local.metrics.disk;
         snap_file::save(self.local.disk.as_ref(), dir, applied, conf_state, v2_store, metrics)?;
         purge_snap_files(self.local.disk.as_ref(), dir, self.local.config.max_snapshots)?;
-        // The database file now covers these snapshots, so no restart needs them.
+        // The database file now covers the received snapshots up to this index, so no restart needs them.
         storage::purge_received_snapshots(self.local.disk.as_ref(), dir, applied.index)?;
         metrics.snap_save_total.observe(started.elapsed().as_secs_f64());
         Ok(())

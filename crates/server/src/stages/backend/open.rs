@@ -16,7 +16,7 @@ pub fn options(config: &Config) -> Options {
     }
 }
 
-/// Warns if limited address space left the file less room than the quota allows.
+/// Warns if the address space reserved for mapping the database file is smaller than the quota.
 pub fn warn_of_small_mapping(db: &Db, config: &Config) {
     if let Some(quota) = config.quota().filter(|quota| quota.cast_unsigned() > db.reserved_bytes()) {
         tracing::warn!(

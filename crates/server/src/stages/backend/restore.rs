@@ -31,7 +31,8 @@ pub struct Parts {
 }
 
 impl Parts {
-    /// Completes the state by reading all keys on `workers`, which may take long. An error names the file.
+    /// Completes the state by reading all keys on `workers`, which may take long. `path` is only for error
+    /// messages.
     pub fn with_keys(self, tx: ReadTx, path: &Path, workers: &Workers<'_>) -> Result<Restored, String> {
         let Parts { storage_version, cluster, applied, alarms, auth, mut lessor, compactions } = self;
         let source = Arc::new(FileSource::new(tx).map_err(|error| with_path(path, &error))?);
@@ -77,8 +78,8 @@ pub fn parts(tx: &ReadTx, path: &Path, config: &Config) -> Result<Parts, String>
 }
 
 /// Returns the raft configuration for a member list. The list is saved in the same transaction as the applied
-/// index, so it is exact, while a snapshot record may be older. Source: etcd 3.7
-/// `server/etcdserver/bootstrap.go`.
+/// index, so it is the configuration at that index. The configuration in a snapshot record may be older.
+/// Source: etcd 3.7 `server/etcdserver/bootstrap.go`.
 pub fn conf_state_of(cluster: &Cluster) -> ConfState {
     let ids = |are_learners: bool| {
         cluster.members().filter(move |member| member.is_learner == are_learners).map(|member| member.id.0)

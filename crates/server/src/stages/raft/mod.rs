@@ -34,7 +34,7 @@ use parked::Parked;
 use proposals::HeldChange;
 use read_rounds::ReadRounds;
 
-/// Limit on the inputs per turn. Bounds the latency of the first one.
+/// Limit on the inputs per turn. Bounds the latency of the turn's first input.
 const INPUTS_PER_TURN: usize = 1024;
 
 /// A write that the log stage has not yet reported as durable.
@@ -72,9 +72,10 @@ pub struct RaftStage {
     unsynced: VecDeque<Unsynced>,
     /// The last acknowledgement sent to the leader, and its time.
     acknowledged: Option<(Acknowledgement, Duration)>,
-    /// A commit index that goes into the log with the next write.
+    /// A hard state that needed no sync. Its commit index goes into the log with the next write.
     late_commit: Option<HardState>,
-    /// A snapshot that the apply stage reported as applied before the log stage reported it as durable.
+    /// The index and configuration of a snapshot that the apply stage reported as applied before the log
+    /// stage reported it as durable.
     applied_early: Option<(Index, ConfState)>,
     role: Option<SoftState>,
 }
@@ -82,7 +83,7 @@ pub struct RaftStage {
 impl TakesTurns for RaftStage {
     type Input = RaftInput;
 
-    /// Handles queued inputs, ticks if that is due, and dispatches the core's output.
+    /// Handles queued inputs, ticks if a tick is due, and dispatches the core's output.
     fn turn(&mut self) -> Flow {
         for _ in 0..INPUTS_PER_TURN {
             match self.inputs.try_recv() {
@@ -174,14 +175,16 @@ impl RaftStage {
         !voters.is_joint() && voters.incoming.0.iter().eq([&self.local.member_id.0])
     }
 
-    /// Returns whether `message` comes from an earlier cluster with the same id, and must not depose this member
-    /// or overwrite its log. No leader can be elected without a sole voter, so it needs no message of an unknown sender.
+    /// Returns whether `message` comes from an earlier cluster with the same id, and must not depose this
+    /// member or overwrite its log. Only a sole voter ignores such messages: no other member can have been
+    /// elected without its vote, so an unknown sender cannot be its leader.
     fn is_from_earlier_cluster(&self, message: &Message) -> bool {
         if !self.is_sole_voter() || self.node.configuration().learners.contains(&message.from) {
             return false;
         }
         let status = self.node.basic_status();
-        // A follower is the sole voter for a moment while it receives the log of a cluster that it once founded.
+        // A follower that founded its cluster alone is the sole voter for a moment while it applies the first
+        // entries of the log. It must keep accepting its leader's messages.
         let follows = status.soft_state.leader.is_some_and(|leader| leader != self.node.id());
         let proves_loss = message.kind == MessageType::Heartbeat
             && message.commit > self.node.last_index()
@@ -321,7 +324,8 @@ impl RaftStage {
         if let Some(last) = committed.last() {
             // Publish the commit index first, so that the applied index never appears to exceed it.
             self.note_committed(last.index);
-            // Set this before sending the entries, because the apply stage checks it after applying them.
+            // Publish whether raft waits for the applied index before sending the entries, because the apply
+            // stage reads that flag right after applying them.
             self.note_waits_for_applied();
             let notices = self.take_notices(&committed, &mut send_now);
             self.send_to_apply(ApplyInput::Entries { entries: committed, notices });
@@ -375,7 +379,8 @@ impl RaftStage {
     }
 
     /// Returns whether `message` repeats a recent acknowledgement and can be dropped. Each commit notice
-    /// causes such a repeat. One per quarter heartbeat is still sent, in case the original was lost.
+    /// causes such a repeat. One repeat per quarter of a heartbeat interval is still sent, in case the
+    /// original was lost.
     fn repeats_acknowledgement(&mut self, message: &Message) -> bool {
         let Some(acknowledgement) = Acknowledgement::of(message) else { return false };
         let now = self.local.clock.elapsed();
@@ -450,8 +455,8 @@ impl RaftStage {
     }
 
     fn change_configuration(&mut self, index: Index, change: ConfChangeV2, expected: &ConfState) {
-        // A snapshot arrived while the apply stage was working on older entries. Its configuration already
-        // includes this change.
+        // A snapshot arrived while the apply stage was working on older entries. The snapshot's configuration
+        // already includes this change.
         if index < self.node.first_index() {
             return;
         }

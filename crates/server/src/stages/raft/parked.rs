@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use crate::state::inputs::Proposal;
 
-/// Limit on the bytes of parked proposals. Further ones get "too many requests".
+/// Limit on the bytes of parked proposals. Further proposals get "too many requests".
 const PARKED_BYTES_MAX: usize = 64 << 20;
 
 /// Proposals with their request ids, oldest first.

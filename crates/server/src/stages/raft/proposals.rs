@@ -9,7 +9,7 @@ use super::RaftStage;
 use crate::error::Error;
 use crate::state::inputs::Proposal;
 
-/// Limit on membership changes that wait for an earlier one. Further ones get "too many requests".
+/// Limit on membership changes that wait for an earlier one. Further changes get "too many requests".
 const HELD_CHANGES_MAX: usize = 64;
 
 /// A membership change that waits until the one before it is applied.

@@ -9,7 +9,7 @@ use crate::state::read_waiters::ReadWaiter;
 /// Source: etcd `server/etcdserver/v3_server.go`.
 pub const RETRY: Duration = Duration::from_millis(500);
 
-/// After this time an unanswered round may be lost, and no longer delays the next one.
+/// After this time an unanswered round may be lost, and no longer delays the next round.
 const LATE: Duration = Duration::from_millis(50);
 
 /// Rounds in flight, oldest first. They are sent again to a new leader, so reads survive a failover.
@@ -19,7 +19,8 @@ pub struct ReadRounds {
 }
 
 struct Round {
-    /// Never reused, so that a late answer to another round cannot complete this one.
+    /// Identifies the round's request and its answer. Never reused, so that a late answer to another round
+    /// cannot complete this round.
     context: u64,
     asked: Duration,
     waiters: Vec<ReadWaiter>,
@@ -62,8 +63,8 @@ impl ReadRounds {
         self.rounds.retain(|round| !round.waiters.iter().all(ReadWaiter::is_closed));
     }
 
-    /// Restarts the timers of all rounds and returns the newest round's context. Its answer serves all
-    /// rounds, so an isolated member with a hundred pending rounds retries only one.
+    /// Restarts the timers of all rounds and returns the newest round's context. The answer to that round
+    /// completes all rounds, so an isolated member with a hundred pending rounds repeats only one request.
     fn ask_again(&mut self, now: Duration) -> Option<u64> {
         for round in &mut self.rounds {
             round.asked = now;

@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::state::read_waiters::{self, Until};
 
 impl RaftStage {
-    /// Starts a round for all queued reads. They stay queued if there is no leader or a recent round is
+    /// Starts a round for all queued reads. The reads stay queued if there is no leader or a recent round is
     /// unanswered.
     pub(super) fn start_read_round(&mut self) {
         let now = self.local.clock.elapsed();
@@ -43,7 +43,8 @@ impl RaftStage {
     }
 
     pub(super) fn retry_reads(&mut self) {
-        // A forged token can make its request wait for an index that is never reached.
+        // A request waits until the log index in its auth token is applied, and a forged token may name an
+        // index that is never reached. So drop the waiters whose callers have given up.
         self.in_flight.apply_waiters.drop_abandoned();
         if self.consensus.raft.leader().is_none() {
             self.in_flight.reads.drop_abandoned();
@@ -66,7 +67,7 @@ impl RaftStage {
         read_waiters::answer(waiters, &Err(error.clone()));
     }
 
-    /// Sends the pending reads to a new leader, because the old one may never answer.
+    /// Sends the pending reads to a new leader, because the old leader may never answer.
     pub(super) fn ask_new_leader_for_reads(&mut self) {
         self.start_read_round();
         if let Some(context) = self.reads.for_new_leader(self.local.clock.elapsed()) {

@@ -21,7 +21,7 @@ impl RaftStage {
         }
         let leader = state.leader.map(MemberId);
         let leader_before = before.and_then(|before| before.leader).map(MemberId);
-        // Publish the leader before demoting the lessor, or the apply stage could promote it again.
+        // Publish the leader before demoting the lessor, or the apply stage could promote the lessor again.
         self.consensus.raft.set_leader(leader);
         if led && !leads {
             self.store.lessor.demote();
