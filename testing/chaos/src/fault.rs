@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use proto::etcdserverpb::MoveLeaderRequest;
 use rustix::process::Signal;
-use sim::rng::Rng;
 use support::failure::Outcome;
+use support::random::Rng;
 use tokio::sync::watch;
 
 use crate::cluster::Cluster;

@@ -1,6 +1,6 @@
 //! Tests the checker on small explicit histories, against a brute-force search, and on large falsified ones.
 
-use sim::rng::Rng;
+use support::random::Rng;
 
 use super::*;
 use crate::history::{Notice, WatchRecord};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sim::rng::Rng;
 use support::failure::Outcome;
+use support::random::Rng;
 use tokio::sync::watch;
 
 use crate::caller::Caller;

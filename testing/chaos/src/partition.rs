@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use sim::rng::Rng;
 use support::failure::Outcome;
+use support::random::Rng;
 
 use crate::cluster::Cluster;
 use crate::namespace::{self, Cut};

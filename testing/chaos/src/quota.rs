@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
-use sim::rng::Rng;
 use support::failure::{Outcome as Done, fail};
+use support::random::Rng;
 use tokio::sync::watch;
 use tokio::time::sleep;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sim::rng::Rng;
+use support::random::Rng;
 
 use crate::history::{Notice, WatchRecord};
 use crate::model::{Effect, Model};

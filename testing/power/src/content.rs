@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use sim::rng::Rng;
+use support::random::Rng;
 
 /// The unit in which a file system caches, writes back and loses data.
 pub const PAGE_BYTES: u64 = 4096;

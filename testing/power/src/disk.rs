@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::io::{Errno, Result};
-use sim::rng::Rng;
+use support::random::Rng;
 
 use crate::content::File;
 

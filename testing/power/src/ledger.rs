@@ -8,7 +8,7 @@ use proto::etcdserverpb::{
     AuthUserAddRequest, AuthUserDeleteRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest,
     PutRequest, RequestOp, ResponseHeader, TxnRequest,
 };
-use sim::rng::Rng;
+use support::random::Rng;
 
 /// Long enough that no lease expires during a run.
 const TTL_SECS: i64 = 1_000_000;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sim::rng::Rng;
+use support::random::Rng;
 
 use crate::cluster::Cluster;
 use crate::disk::{Call, Loss, Moment, When};

@@ -9,7 +9,7 @@ use futures_util::future::{join, join_all};
 use proto::etcdserverpb::{
     AuthUserListRequest, CompactionRequest, LeaseLeasesRequest, RangeRequest, ResponseHeader,
 };
-use sim::rng::Rng;
+use support::random::Rng;
 
 use crate::ledger::{LEASE_BITS, Ledger, State, Value};
 

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use sim::rng::Rng;
+use support::random::Rng;
 
 use cluster::Cluster;
 use disk::{Behaviour, Names};

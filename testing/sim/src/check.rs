@@ -6,7 +6,6 @@ use std::fmt;
 use raft::{Entry, EntryId, Index, Message, MessageType, NodeId, ReadState, Role, Term, VoteResult};
 
 use crate::member::Member;
-use crate::rng::fold_hash;
 
 /// A property that does not hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -270,4 +269,11 @@ fn check_quorum_holds(leader: &Member, all: &[Member], index: Index, term: Term)
         "commit rule",
         format!("member {} commits entry {index} of term {term}, which no quorum has on disk", leader.id),
     )
+}
+
+/// Extends the hash `start` with `bytes`, using FNV-1a.
+pub fn fold_hash(start: u64, bytes: &[u8]) -> u64 {
+    bytes.iter().fold(start ^ 0xCBF2_9CE4_8422_2325, |hash, &byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01B3)
+    })
 }

@@ -24,7 +24,6 @@ pub mod member;
 pub mod network;
 pub mod outages;
 pub mod plan;
-pub mod rng;
 pub mod timed;
 pub mod world;
 

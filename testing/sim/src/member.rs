@@ -7,10 +7,10 @@ use raft::{
     ConfChangeV2, ConfState, Entry, EntryId, EntryKind, HardState, Index, MemoryStorage, Message, NodeId,
     Persist, PersistAck, RawNode, ReadState, Snapshot, Storage, Synced, Term,
 };
+use support::random::Rng;
 
-use crate::check::Violation;
+use crate::check::{Violation, fold_hash};
 use crate::plan::{Founding, Plan, StorageAppend};
-use crate::rng::{Rng, fold_hash};
 
 /// The replicated state machine: a hash of all applied entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

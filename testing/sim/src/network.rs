@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use raft::{Message, NodeId};
-
-use crate::rng::Rng;
+use support::random::Rng;
 
 /// Limit on messages in flight. Above it an old one is dropped, as in a full queue.
 const UNDER_WAY_MAX: usize = 600;

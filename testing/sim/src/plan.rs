@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use raft::{Config, NodeId};
-
-use crate::rng::Rng;
+use support::random::Rng;
 
 /// How a cluster's first members learn of each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

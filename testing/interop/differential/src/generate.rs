@@ -42,7 +42,7 @@ pub struct Generator {
 
 impl Generator {
     pub fn new(seed: u64) -> Generator {
-        Generator { random: Rng::new(seed), revision: 1, compacted: 0, gentle: false }
+        Generator { random: Rng::from_state(seed), revision: 1, compacted: 0, gentle: false }
     }
 
     /// Returns the next requests, usually one.

@@ -60,7 +60,7 @@ pub async fn run(options: &Options) -> Result<(), String> {
 
 async fn run_rounds(options: &Options) -> Result<(), String> {
     let folder = TempDir::new().map_err(|error| error.to_string())?;
-    let mut random = Rng::new(options.seed);
+    let mut random = Rng::from_state(options.seed);
     let ledger = Shared::default();
     // Take frequent snapshots. There is no flag for smaller WAL segments.
     let flags = ["--snapshot-count=700", "--snapshot-catchup-entries=100"];
@@ -70,7 +70,7 @@ async fn run_rounds(options: &Options) -> Result<(), String> {
         check(server.client_url.port(), &ledger).await.map_err(|error| format!("round {round}: {error}"))?;
         let mut tasks = Vec::new();
         for writer in 0..WRITERS {
-            let random = Rng::new(random.draw());
+            let random = Rng::from_state(random.draw());
             tasks.push(tokio::task::spawn_local(write(
                 server.client_url.port(),
                 round,

@@ -22,7 +22,6 @@
 mod command;
 mod member;
 mod peer;
-mod rng;
 mod trace;
 mod world;
 

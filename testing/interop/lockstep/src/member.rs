@@ -8,9 +8,9 @@ use raft::{
     NodeId, ProgressState, RawNode, Ready, Snapshot, SnapshotMetadata, Status, StepError, Storage, Synced,
     Term,
 };
+use support::random::Rng;
 
 use crate::command::{Append, Command};
-use crate::rng::Rng;
 use crate::trace::{CONTEXT, Label, Trace, role_number};
 
 /// Draws election timeouts and records them for the Go side.
@@ -297,7 +297,7 @@ impl Member {
 }
 
 fn start(config: &Config, storage: MemoryStorage, draws: &Arc<Mutex<Vec<u8>>>) -> RawNode<MemoryStorage> {
-    let timeouts = RecordedTimeouts { rng: Rng::new(config.seed), recorded: Arc::clone(draws) };
+    let timeouts = RecordedTimeouts { rng: Rng::from_state(config.seed), recorded: Arc::clone(draws) };
     match RawNode::with_timeouts(config.clone(), storage, Box::new(timeouts)) {
         Ok(node) => node,
         Err(error) => panic!("member {} does not start: {error}", config.id),

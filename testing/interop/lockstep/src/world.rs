@@ -7,10 +7,10 @@ use raft::{
     ConfChange, ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState, Config,
     Entry, Index, MemoryStorage, Message, MessageType, NodeId, ReadOnlyOption, Role, SnapshotStatus, Storage,
 };
+use support::random::Rng;
 
 use crate::command::{Append, Command};
 use crate::member::Member;
-use crate::rng::Rng;
 use crate::trace::Trace;
 
 /// The ids of all potential members.
@@ -65,10 +65,10 @@ pub struct World {
 
 impl World {
     pub fn new(seed: u64) -> World {
-        let mut rng = Rng::new(seed ^ 0x5eed_0f10_c457_e900);
-        rng.next();
-        let is_calm = rng.chance(1, 4);
-        let has_narrow_limits = rng.chance(1, 3);
+        let mut rng = Rng::from_state(seed ^ 0x5eed_0f10_c457_e900);
+        rng.draw();
+        let is_calm = rng.one_in(4);
+        let has_narrow_limits = rng.one_in(3);
         let rates = FaultRates {
             drop_percent: if is_calm { 0 } else { rng.pick(&[0, 1, 5, 20]) },
             duplicate_percent: rng.pick(&[0, 2, 10]),
@@ -161,20 +161,20 @@ impl World {
             return next;
         }
         loop {
-            if self.rng.chance(self.rates.partitions, 10_000) {
-                self.cut = if self.rng.chance(1, 2) { 0 } else { self.rng.below(1 << 8) };
+            if self.rng.ratio(self.rates.partitions, 10_000) {
+                self.cut = if self.rng.one_in(2) { 0 } else { self.rng.below(1 << 8) };
             }
-            if self.rng.chance(self.rates.restarts, 10_000) {
+            if self.rng.ratio(self.rates.restarts, 10_000) {
                 let id = self.any_id();
                 let writes = self.rng.below(self.members[&id].write_count() as u64 + 1) as usize;
                 return (id, Command::Restart { writes });
             }
-            if self.rng.chance(self.rates.conf_changes, 10_000)
+            if self.rng.ratio(self.rates.conf_changes, 10_000)
                 && let Some(change) = self.conf_change()
             {
                 return change;
             }
-            if self.rng.chance(self.rates.compactions, 10_000)
+            if self.rng.ratio(self.rates.compactions, 10_000)
                 && let Some(compaction) = self.compact()
             {
                 return compaction;
@@ -213,13 +213,13 @@ impl World {
         let leads = |member: &Member| member.node.basic_status().soft_state.role == Role::Leader;
         let leader = self.some_member(leads, Command::Tick);
         match leader {
-            Some((id, _)) if self.rng.chance(3, 4) => id,
+            Some((id, _)) if self.rng.ratio(3, 4) => id,
             _ => self.any_id(),
         }
     }
 
     fn deliver(&mut self) -> Option<(NodeId, Command)> {
-        let position = if self.rng.chance(self.rates.reorder_percent, 100) {
+        let position = if self.rng.ratio(self.rates.reorder_percent, 100) {
             self.rng.below(self.in_flight.len().max(1) as u64) as usize
         } else {
             0
@@ -237,15 +237,15 @@ impl World {
             self.in_flight.remove(position);
             return None;
         }
-        let is_lost = is_cut || self.rng.chance(self.rates.drop_percent, 100);
-        let is_doubled = !is_lost && self.rng.chance(self.rates.duplicate_percent, 100);
+        let is_lost = is_cut || self.rng.ratio(self.rates.drop_percent, 100);
+        let is_doubled = !is_lost && self.rng.ratio(self.rates.duplicate_percent, 100);
         let message = if is_doubled { message.clone() } else { self.in_flight.remove(position)? };
-        if is_snapshot && self.rng.chance(3, 4) {
+        if is_snapshot && self.rng.ratio(3, 4) {
             let status = if is_lost { SnapshotStatus::Failed } else { SnapshotStatus::Finished };
             self.next.push_back((from, Command::ReportSnapshot(to, status)));
         }
         if is_lost {
-            return self.rng.chance(1, 4).then_some((from, Command::ReportUnreachable(to)));
+            return self.rng.one_in(4).then_some((from, Command::ReportUnreachable(to)));
         }
         Some((to, Command::Step(message)))
     }
@@ -258,7 +258,7 @@ impl World {
             _ => self.rng.below(30),
         };
         let data = self.rng.bytes(len).into();
-        if self.rng.chance(1, 10) {
+        if self.rng.one_in(10) {
             return (id, self.propose_several(id, data));
         }
         (id, Command::Propose(data))
@@ -271,7 +271,7 @@ impl World {
             (0..count).map(|_| Entry { data: data.clone(), ..Entry::default() }).collect();
         if self.rates.conf_changes > 0 && !self.rates.has_narrow_limits {
             for entry in &mut entries {
-                if self.rng.chance(1, 6) {
+                if self.rng.one_in(6) {
                     *entry = ConfChange { node_id: self.any_id(), ..ConfChange::default() }.to_entry();
                 }
             }
@@ -284,7 +284,7 @@ impl World {
         let node = &self.members[&id].node;
         let is_joint = node.configuration().voters.is_joint();
         let status = node.basic_status();
-        let leaves = is_joint && (self.rates.has_narrow_limits || self.rng.chance(4, 5));
+        let leaves = is_joint && (self.rates.has_narrow_limits || self.rng.ratio(4, 5));
         // Go's counts the empty entry that replaces a rejected change as two bytes larger than its decoded
         // form. So with narrow limits, propose only changes that will be accepted.
         let is_accepted = status.soft_state.role == Role::Leader && status.applied == node.last_index();
@@ -299,7 +299,7 @@ impl World {
             let leave = ConfChangeV2 { context, ..ConfChangeV2::default() };
             return Some((id, Command::ProposeConfChangeV2(leave)));
         }
-        if self.rng.chance(1, 2) {
+        if self.rng.one_in(2) {
             let ConfChangeSingle { change, node_id } = self.single_change();
             let change = ConfChange { id: self.rng.below(3), change, node_id, context };
             return Some((id, Command::ProposeConfChange(change)));
@@ -326,7 +326,7 @@ impl World {
             ConfChangeType::AddLearnerNode,
             ConfChangeType::UpdateNode,
         ]);
-        let node_id = if self.rng.chance(1, 30) { 0 } else { self.any_id() };
+        let node_id = if self.rng.one_in(30) { 0 } else { self.any_id() };
         ConfChangeSingle { change, node_id }
     }
 
@@ -391,13 +391,13 @@ fn reads_differ(member: &Member) -> bool {
 }
 
 fn boots(rng: &mut Rng, has_narrow_limits: bool) -> VecDeque<(NodeId, Command)> {
-    let check_quorum = rng.chance(1, 2);
+    let check_quorum = rng.one_in(2);
     let election_ticks = rng.pick(&[2, 3, 5, 10]);
     let max_size_per_msg = if has_narrow_limits { rng.pick(&[0, 60, 300]) } else { 1 << 20 };
     let base = Config {
         election_ticks,
         heartbeat_ticks: rng.pick(&[1, 1, 2]).min(election_ticks - 1),
-        pre_vote: rng.chance(1, 2),
+        pre_vote: rng.one_in(2),
         check_quorum,
         max_size_per_msg,
         max_inflight_msgs: if has_narrow_limits { rng.pick(&[1, 2, 5]) } else { 256 },
@@ -405,14 +405,14 @@ fn boots(rng: &mut Rng, has_narrow_limits: bool) -> VecDeque<(NodeId, Command)> 
         max_uncommitted_bytes: if has_narrow_limits { rng.pick(&[0, 100, 500]) } else { 0 },
         // This and `max_size_per_msg` must not both be 0, or Go's would apply nothing.
         max_committed_bytes_per_ready: if has_narrow_limits { rng.pick(&[1, 50, 500]) } else { 0 },
-        read_only: if check_quorum && rng.chance(1, 3) {
+        read_only: if check_quorum && rng.one_in(3) {
             ReadOnlyOption::LeaseBased
         } else {
             ReadOnlyOption::Safe
         },
-        disable_proposal_forwarding: rng.chance(1, 8),
-        disable_conf_change_validation: rng.chance(1, 8),
-        step_down_on_removal: rng.chance(1, 2),
+        disable_proposal_forwarding: rng.one_in(8),
+        disable_conf_change_validation: rng.one_in(8),
+        step_down_on_removal: rng.one_in(2),
         ..Config::new(1)
     };
     let voter_count = rng.pick(&[1, 2, 3, 3, 3, 5, 5, 7]);
@@ -423,16 +423,16 @@ fn boots(rng: &mut Rng, has_narrow_limits: bool) -> VecDeque<(NodeId, Command)> 
         ..ConfState::default()
     };
     let first = Index(1 + rng.below(5));
-    let is_mixed = rng.chance(1, 4);
+    let is_mixed = rng.one_in(4);
     let boot = |id| {
-        let mut config = Config { id, seed: rng.next(), ..base.clone() };
+        let mut config = Config { id, seed: rng.draw(), ..base.clone() };
         if is_mixed {
-            config.pre_vote = rng.chance(1, 2);
-            config.check_quorum |= rng.chance(1, 2);
+            config.pre_vote = rng.one_in(2);
+            config.check_quorum |= rng.one_in(2);
             config.election_ticks += rng.below(3) as u32;
-            config.step_down_on_removal = rng.chance(1, 2);
+            config.step_down_on_removal = rng.one_in(2);
         }
-        let append = if rng.chance(1, 2) { Append::AtOnce } else { Append::WhenDurable };
+        let append = if rng.one_in(2) { Append::AtOnce } else { Append::WhenDurable };
         let is_first = conf_state.contains(id);
         let conf_state = if is_first { conf_state.clone() } else { ConfState::default() };
         (id, Command::Boot { config, first, conf_state, append })

@@ -12,11 +12,11 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use raft::{Entry, Message, NodeId, Role, Term};
+use support::random::Rng;
 
 use crate::check::{Checker, Violation};
 use crate::member::Member;
 use crate::plan::Plan;
-use crate::rng::Rng;
 
 pub use scenario::{Cluster, Fault, Outcome, Scenario};
 

@@ -1,11 +1,11 @@
 //! Injects one fault at a random time and measures the outage.
 
 use raft::{Config, NodeId, Role};
+use support::random::Rng;
 
 use super::{Conditions, Micros, SECOND, Timeline};
 use crate::check::Violation;
 use crate::plan::Plan;
-use crate::rng::Rng;
 
 /// How long a cluster is watched after the fault.
 const WATCHED: Micros = 6 * SECOND;

@@ -10,12 +10,12 @@ use raft::{
     ConfChange, ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState, Index,
     Message, MessageType, NodeId, Role, SnapshotStatus,
 };
+use support::random::Rng;
 
 use crate::check::{Checker, Violation};
 use crate::member::Member;
 use crate::network::{Envelope, Network};
 use crate::plan::Plan;
-use crate::rng::Rng;
 use leader_faults::Paused;
 
 /// Per mille of disk events in which late receipts are delivered. The delay spans a few elections.
