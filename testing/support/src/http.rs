@@ -27,6 +27,11 @@ pub fn post(url: impl Display, body: &str) -> Outcome<Response> {
     Client::new(TIMEOUT).send("POST", url, &[], body.as_bytes())
 }
 
+/// Returns whether a read of a body timed out. The read may then be repeated.
+pub fn is_timeout(error: &std::io::Error) -> bool {
+    matches!(error.get_ref().and_then(|inner| inner.downcast_ref()), Some(ureq::Error::Timeout(_)))
+}
+
 /// Keeps its connections open between requests. Clones share the connections.
 #[derive(Clone)]
 pub struct Client(Agent);
@@ -109,6 +114,11 @@ impl Response {
     /// Returns `Null` if the body is not JSON.
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_default()
+    }
+
+    /// Returns the JSON body. Fails with `action` and the body unless the status is 2xx.
+    pub fn must(self, action: &str) -> Outcome<Value> {
+        Ok(self.success().during(action)?.json())
     }
 
     /// Fails with the body unless the status is 2xx.

@@ -10,6 +10,7 @@ pub mod http;
 pub mod log;
 #[cfg(feature = "cluster")]
 pub mod member;
+pub mod namespaces;
 pub mod needs;
 #[cfg(feature = "network")]
 pub mod network;

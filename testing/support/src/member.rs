@@ -130,11 +130,15 @@ impl Member {
     /// Issues a certificate for the member's client address, and demands certificates on both ports.
     pub fn use_tls(&mut self, authority: &Authority) -> Outcome {
         let params = certificates::params(&self.name, &[&self.client_url.address.ip().to_string()])?;
-        let credentials = authority.issue(&self.dir.join("member"), &params)?;
+        self.use_credentials(authority.issue(&self.dir.join("member"), &params)?);
+        Ok(())
+    }
+
+    /// Serves TLS with `credentials`, and demands certificates on both ports.
+    pub fn use_credentials(&mut self, credentials: Credentials) {
         self.flags.extend([credentials.etcd_flags(""), credentials.etcd_flags("peer-")].concat());
         (self.client_url.scheme, self.peer_url.scheme, self.credentials) =
             ("https", "https", Some(credentials));
-        Ok(())
     }
 
     /// Returns the member's entry in `--initial-cluster`.
