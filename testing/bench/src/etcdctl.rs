@@ -9,7 +9,7 @@ use support::failure::{Failure, fail};
 use crate::Plan;
 use crate::results::{CALL_CPU, Run, figures};
 use crate::rows::start_all;
-use crate::server::{Server, children_cpu_seconds, output_of};
+use crate::server::{Server, children_cpu_seconds};
 
 /// Calls per slice. The kernel reports their total CPU time in steps of 10 ms.
 const CALLS: u64 = 50;
@@ -40,8 +40,8 @@ pub fn run(plan: &Plan, home: &Path) -> Result<Run, Failure> {
 fn call(etcd: &Path, server: &Server, arguments: &[&str], expected: &str) -> Result<(), Failure> {
     let mut command = Command::new(etcd.with_file_name("etcdctl"));
     command.env_clear().arg(format!("--endpoints={}", server.endpoint.url()));
-    command.args(server.endpoint.tls.iter().flat_map(|pki| pki.etcdctl_flags())).args(arguments);
-    let output = output_of(&mut command)?;
+    command.args(server.endpoint.tls.iter().flat_map(|pki| pki.credentials.etcdctl_flags())).args(arguments);
+    let output = support::process::output(&mut command)?;
     if output == expected {
         Ok(())
     } else {

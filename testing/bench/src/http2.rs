@@ -89,7 +89,7 @@ pub struct Connection {
 
 impl Connection {
     pub fn open(endpoint: &Endpoint) -> io::Result<Connection> {
-        let mut socket = Socket::connect(endpoint, "h2")?;
+        let mut socket = Socket::connect(endpoint)?;
         let mut out = PREFACE.to_vec();
         frame(
             &mut out,

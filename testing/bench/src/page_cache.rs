@@ -10,8 +10,6 @@ use rustix::fs::{Advice, fadvise};
 use support::failure::{During, Failure};
 use support::wait::Wait;
 
-use crate::server::output_of;
-
 /// Evicts all files. Fails if a page stays cached, as it does on tmpfs.
 pub fn evict(folder: &Path) -> Result<(), Failure> {
     for path in files(folder)? {
@@ -36,7 +34,8 @@ pub fn warm(folder: &Path) -> Result<(), Failure> {
 }
 
 fn cached_pages(path: &Path) -> Result<u64, Failure> {
-    let pages = output_of(Command::new("fincore").args(["--noheadings", "--output=PAGES"]).arg(path))?;
+    let pages =
+        support::process::output(Command::new("fincore").args(["--noheadings", "--output=PAGES"]).arg(path))?;
     pages.trim().parse().during("parse the output of fincore")
 }
 

@@ -1,26 +1,21 @@
-//! Runs members on loopback and other programs, and reads their CPU and memory use from `/proc`.
+//! Runs members on loopback, and reads their CPU and memory use from `/proc`.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use prost::Message;
 use proto::etcdserverpb::{StatusRequest, StatusResponse};
-use support::failure::{During, Failure, fail};
-use support::log::Capture;
-use support::member::MemberFlags;
-use support::ports;
-use support::process::{Process, Signal};
+use support::cluster;
+use support::failure::{During, Failure, OrFail};
+use support::member::{Member, Programs};
+use support::process::Signal;
 use support::wait::Wait;
 
 use crate::Plan;
 use crate::http2::{Event, Keep};
 use crate::load::Pool;
-use crate::pki::Pki;
-use crate::socket::{Endpoint, Socket};
+use crate::socket::Endpoint;
 use crate::work::{Get, STATUS};
 
 /// The interval is short because it limits the precision of measured restart times.
@@ -30,10 +25,8 @@ const START: Wait = Wait::up_to(Duration::from_secs(300)).every(Duration::from_m
 pub const LONG_ELECTION_TIMEOUT: &str = "--election-timeout=5000";
 
 pub struct Server {
-    command: Command,
-    folder: PathBuf,
+    member: Member,
     pub endpoint: Endpoint,
-    process: Process,
 }
 
 /// Resident memory in MiB.
@@ -59,18 +52,26 @@ impl Server {
         plan: &Plan,
         flags: &[&str],
     ) -> Result<Vec<Server>, Failure> {
-        let endpoints = free_endpoints(2 * folders.len(), plan.tls.as_ref())?;
-        let members = || endpoints.chunks(2).enumerate().map(|(at, pair)| (format!("bench{at}"), pair));
-        let all: Vec<String> = members().map(|(name, pair)| format!("{name}={}", pair[1].url())).collect();
-        let cluster = all.join(",");
-        let mut servers = Vec::new();
-        for ((name, pair), folder) in members().zip(folders) {
-            fs::create_dir_all(folder)?;
-            let mut command = member_command(program, folder, &pair[0], &pair[1], &name, &cluster);
-            command.args(flags);
-            let process = spawn(&mut command, folder)?;
-            servers.push(Server { command, folder: folder.clone(), endpoint: pair[0].clone(), process });
+        let programs = Programs { etcd: std::path::absolute(program)?, ..Programs::in_folder(".") };
+        let mut members = Vec::new();
+        for (at, folder) in folders.iter().enumerate() {
+            let mut member = Member::new(&format!("bench{at}"), &programs, folder)?;
+            // Variables such as `GOGC` and `MALLOC_CONF` must reach the server.
+            member.variables =
+                std::env::vars_os().map(|(name, value)| (name.display().to_string(), value)).collect();
+            member.flag("--quota-backend-bytes=8589934592").flag("--log-level=error");
+            if let Some(pki) = &plan.tls {
+                member.use_credentials(pki.credentials.clone());
+            }
+            member.flags.extend(flags.iter().map(ToString::to_string));
+            members.push(member);
         }
+        cluster::launch(&mut members)?;
+        let server = |member: Member| Server {
+            endpoint: Endpoint { address: member.client_url.address, tls: plan.tls.clone() },
+            member,
+        };
+        let mut servers: Vec<Server> = members.into_iter().map(server).collect();
         servers.iter_mut().try_for_each(Server::wait_until_serving)?;
         Ok(servers)
     }
@@ -84,7 +85,7 @@ impl Server {
     /// Works like [`Server::restart`], and calls `prepare` with the data directory while the process is down.
     pub fn restart_after(&mut self, prepare: fn(&Path) -> Result<(), Failure>) -> Result<f64, Failure> {
         self.stop()?;
-        prepare(&self.folder.join("data"))?;
+        prepare(&self.member.data_dir)?;
         let started = Instant::now();
         self.start_again()?;
         self.wait_until_serving()?;
@@ -93,18 +94,17 @@ impl Server {
 
     /// Restarts the server without automatic defragmentation. Go's etcd has none, and ignores the variable.
     pub fn restart_with_manual_maintenance(&mut self) -> Result<(), Failure> {
-        self.command.env("ETCD_MAINTENANCE", "etcd");
+        self.member.variable("ETCD_MAINTENANCE", "etcd");
         self.restart().map(drop)
     }
 
     /// Starts the stopped process again, without waiting for it.
     pub fn start_again(&mut self) -> Result<(), Failure> {
-        self.process = spawn(&mut self.command, &self.folder)?;
-        Ok(())
+        self.member.start()
     }
 
     pub fn wait_until_serving(&mut self) -> Result<(), Failure> {
-        self.process.wait_until("first linearizable read", START, |_| {
+        self.member.process()?.wait_until("first linearizable read", START, |_| {
             let mut get = Get::LINEARIZABLE;
             Pool::open(&self.endpoint, 1).and_then(|mut pool| pool.run(1, 1, &mut get)).is_ok()
         })
@@ -134,19 +134,7 @@ impl Server {
 
     /// Returns the sum of a metric over its labels, or zero if the metric is absent.
     pub fn metric(&self, name: &str) -> Result<f64, Failure> {
-        let mut socket = Socket::connect(&self.endpoint, "http/1.1")?;
-        socket.send(b"GET /metrics HTTP/1.1\r\nHost: bench\r\nConnection: close\r\n\r\n")?;
-        let mut text = String::new();
-        let mut buffer = vec![0; 64 << 10];
-        while let Some(count) = socket.receive(&mut buffer)? {
-            text.push_str(&String::from_utf8_lossy(&buffer[..count]));
-        }
-        let values = text.lines().filter_map(|line| {
-            let rest = line.strip_prefix(name)?;
-            let is_whole = rest.starts_with('{') || rest.starts_with(' ');
-            if is_whole { rest.rsplit(' ').next()?.trim().parse::<f64>().ok() } else { None }
-        });
-        Ok(values.sum())
+        self.member.metric(name, &[])
     }
 
     /// Returns the user and system time of the process, in seconds.
@@ -165,21 +153,25 @@ impl Server {
     }
 
     pub fn reset_peak(&self) -> Result<(), Failure> {
-        Ok(fs::write(format!("/proc/{}/clear_refs", self.process.id()), "5")?)
+        Ok(fs::write(self.proc_file("clear_refs")?, "5")?)
     }
 
     /// Returns the size of the database file in MiB.
     pub fn file_mib(&self) -> f64 {
-        let file = self.folder.join("data").join("member").join("snap").join("db");
+        let file = self.member.data_dir.join("member/snap/db");
         fs::metadata(file).map_or(0.0, |metadata| metadata.len() as f64 / (1024.0 * 1024.0))
     }
 
     fn proc(&self, name: &str) -> Result<String, Failure> {
-        Ok(fs::read_to_string(format!("/proc/{}/{name}", self.process.id()))?)
+        Ok(fs::read_to_string(self.proc_file(name)?)?)
+    }
+
+    fn proc_file(&self, name: &str) -> Result<String, Failure> {
+        Ok(format!("/proc/{}/{name}", self.member.pid().or_fail("the server has not started")?))
     }
 
     pub fn stop(&mut self) -> Result<(), Failure> {
-        self.process.stop(Signal::TERM).map(drop)
+        self.member.process()?.stop(Signal::TERM).map(drop)
     }
 }
 
@@ -194,48 +186,4 @@ fn cpu_seconds_at(stat: &str, field: usize) -> f64 {
     let after_name = stat.rsplit(')').next().unwrap_or_default();
     let ticks = after_name.split_whitespace().skip(field).take(2).filter_map(|text| text.parse::<u64>().ok());
     ticks.sum::<u64>() as f64 / rustix::param::clock_ticks_per_second() as f64
-}
-
-/// Runs a program and returns its standard output. Fails if the program fails.
-pub fn output_of(command: &mut Command) -> Result<String, Failure> {
-    let output = command.output().during(format!("start {}", command.get_program().display()))?;
-    if !output.status.success() {
-        return fail(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr)));
-    }
-    Ok(String::from_utf8(output.stdout)?)
-}
-
-fn member_command(
-    program: &Path,
-    folder: &Path,
-    client: &Endpoint,
-    peer: &Endpoint,
-    name: &str,
-    cluster: &str,
-) -> Command {
-    let flags = MemberFlags {
-        name,
-        data_dir: &folder.join("data"),
-        client_url: &client.url(),
-        peer_url: &peer.url(),
-    };
-    let mut command = Command::new(program);
-    command
-        .args(flags.to_args())
-        .arg(format!("--initial-cluster={cluster}"))
-        .arg("--quota-backend-bytes=8589934592")
-        .arg("--log-level=error");
-    command.args(client.tls.iter().flat_map(|pki| pki.member_flags()));
-    command
-}
-
-fn spawn(command: &mut Command, folder: &Path) -> Result<Process, Failure> {
-    let name = command.get_program().display().to_string();
-    Process::start(name, command, &folder.join("log"), Capture::AppendAll)
-}
-
-fn free_endpoints(count: usize, tls: Option<&Arc<Pki>>) -> Result<Vec<Endpoint>, Failure> {
-    let endpoint =
-        |port| Endpoint { address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)), tls: tls.cloned() };
-    Ok(ports::free(count)?.into_iter().map(endpoint).collect())
 }

@@ -1,4 +1,5 @@
-//! Client sockets, with or without TLS.
+//! The load generator's sockets, with or without TLS. The generator shares the CPU with the servers, so it uses no
+//! general client library.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -41,14 +42,14 @@ pub struct Socket {
 }
 
 impl Socket {
-    /// Connects and completes the TLS handshake, in which it offers `protocol` by ALPN.
-    pub fn connect(endpoint: &Endpoint, protocol: &str) -> io::Result<Socket> {
+    /// Connects and completes the TLS handshake.
+    pub fn connect(endpoint: &Endpoint) -> io::Result<Socket> {
         let mut tcp = TcpStream::connect(endpoint.address)?;
         tcp.set_nodelay(true)?;
         tcp.set_read_timeout(Some(PATIENCE))?;
         let Some(pki) = &endpoint.tls else { return Ok(Socket { tcp, tls: None, ciphertext: Vec::new() }) };
         let mut config = pki.client.clone();
-        config.alpn_protocols = vec![protocol.into()];
+        config.alpn_protocols = vec!["h2".into()];
         let mut tls = ClientConnection::new(Arc::new(config), endpoint.address.ip().into())
             .map_err(io::Error::other)?;
         tls.set_buffer_limit(None);

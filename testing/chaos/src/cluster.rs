@@ -1,21 +1,22 @@
 //! The cluster under test: starts and stops its members, and queries their status.
 
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use client::{Client, Config, Tls};
-use proto::etcdserverpb::{Member, StatusResponse};
-use rustix::process::Signal;
-use support::failure::{During, Outcome, fail};
-use support::member::MemberFlags;
+use proto::etcdserverpb::{self, StatusResponse};
+use support::certificates::{self, Authority, Credentials};
+use support::failure::{During, OrFail, Outcome, fail};
+use support::member::{Member, Programs, Url};
+use support::process::Signal;
+use tokio::time::Instant;
 
+use crate::addresses::{CLIENT_PORT, HUB, PEER_PORT, address, machine, proxy_address};
 use crate::data::DATA;
 use crate::history::{Record, Recorder, StartRecord};
-use crate::member::Process;
-use crate::namespace::{CLIENT_PORT, PEER_PORT, address, command_in, proxy_address};
 use crate::options::Quota;
-use crate::pki::Pki;
 use crate::proxy::Proxy;
 use crate::quota::QUOTA_BYTES;
 use crate::slow_disk::{Disk, Library};
@@ -25,6 +26,11 @@ use crate::slow_disk::{Disk, Library};
 const SNAPSHOT_COUNT: u32 = 100;
 const SNAPSHOT_CATCHUP_ENTRIES: u32 = 50;
 const STATUS_TIMEOUT: Duration = Duration::from_millis(800);
+const KILL_LIMIT: Duration = Duration::from_secs(30);
+/// Log lines to report when a member exits unexpectedly.
+const TAIL_LINES: usize = 6;
+/// Interval for polling the exits of members.
+const POLL: Duration = Duration::from_millis(10);
 
 /// An etcd binary under test.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,7 +75,8 @@ pub struct Cluster {
     folder: PathBuf,
     pub recorder: Arc<Recorder>,
     pub proxy: Option<Proxy>,
-    pki: Option<Pki>,
+    /// The authority and the clients' certificate, if the cluster uses TLS.
+    tls: Option<(Authority, Credentials)>,
     disks: Option<Library>,
     slots: Mutex<Vec<Slot>>,
 }
@@ -78,39 +85,78 @@ struct Slot {
     program: Program,
     /// Incremented for each new member in this slot, which gets a fresh data directory.
     life: u32,
-    /// Whether the slot is expected to be in the cluster's membership.
-    is_member: bool,
-    /// Values of `--initial-cluster` and `--initial-cluster-state`. `None` for a vacant slot.
-    initial: Option<(String, &'static str)>,
-    process: Option<Arc<Process>>,
+    /// `None` if the slot is not expected to be in the cluster's membership.
+    member: Option<Member>,
+    /// Whether an exit of the current process is expected, or has been reported.
+    may_end: bool,
 }
 
 impl Cluster {
-    /// Prepares everything and starts all but the spare slot.
-    pub async fn start(setup: Setup, folder: &Path, recorder: Arc<Recorder>) -> Outcome<Cluster> {
+    /// Prepares everything, starts all but the spare slot, and monitors the processes until the runtime ends.
+    pub async fn start(setup: Setup, folder: &Path, recorder: Arc<Recorder>) -> Outcome<Arc<Cluster>> {
         let count = setup.programs.len();
         let proxy = if setup.with_proxy { Some(Proxy::start(count).await?) } else { None };
-        let pki = if setup.with_tls { Some(Pki::create(&folder.join("pki"), count)?) } else { None };
+        let mut tls = None;
+        if setup.with_tls {
+            let authority = Authority::new(&folder.join("pki/ca"))?;
+            let client =
+                authority.issue(&folder.join("pki/client"), &certificates::params("client", &[])?)?;
+            tls = Some((authority, client));
+        }
         let any_libc = setup.programs.iter().any(|program| program.uses_libc);
         let disks = if any_libc { Some(Library::build(folder)?) } else { None };
-        let programs = setup.programs.iter().cloned().enumerate();
-        let slots = programs.map(|(slot, program)| Slot {
+        let slots = setup.programs.iter().cloned().map(|program| Slot {
             program,
             life: 0,
-            is_member: slot + 1 < count,
-            initial: None,
-            process: None,
+            member: None,
+            may_end: false,
         });
         let slots = Mutex::new(slots.collect());
-        let cluster = Cluster { setup, folder: folder.to_owned(), recorder, proxy, pki, disks, slots };
-        let members: Vec<String> =
+        let cluster =
+            Arc::new(Cluster { setup, folder: folder.to_owned(), recorder, proxy, tls, disks, slots });
+        let initial: Vec<String> =
             (0..count - 1).map(|slot| format!("{}={}", name(slot, 0), cluster.peer_url(slot))).collect();
-        let initial = members.join(",");
         for slot in 0..count - 1 {
-            cluster.lock()[slot].initial = Some((initial.clone(), "new"));
+            cluster.lock()[slot].member = Some(cluster.define_member(slot, 0, &initial, "new")?);
             cluster.run(slot)?;
         }
+        let monitored = Arc::clone(&cluster);
+        tokio::spawn(async move {
+            loop {
+                for slot in monitored.slots() {
+                    monitored.is_running(slot);
+                }
+                tokio::time::sleep(POLL).await;
+            }
+        });
         Ok(cluster)
+    }
+
+    /// Returns a member with the settings that do not depend on its program.
+    fn define_member(&self, slot: usize, life: u32, initial: &[String], state: &str) -> Outcome<Member> {
+        let name = name(slot, life);
+        // `run` fills in the only program that is needed.
+        let mut member = Member::new(&name, &Programs::in_folder(&self.folder), &self.folder.join(DATA))?;
+        member.log_file = self.folder.join(format!("{name}.log"));
+        member.launcher = machine(slot).launcher();
+        member.client_url = self.url(address(slot), CLIENT_PORT);
+        member.peer_url = self.url(address(slot), PEER_PORT);
+        member.initial_cluster = Some(initial.join(","));
+        member.flag(format!("--initial-advertise-peer-urls={}", self.peer_url(slot)));
+        member.flag(format!("--initial-cluster-state={state}"));
+        member.flag(format!("--initial-cluster-token=chaos-{}", self.setup.seed));
+        member.flag(format!("--snapshot-count={SNAPSHOT_COUNT}"));
+        if self.setup.quota == Quota::Small {
+            member.flag(format!("--quota-backend-bytes={QUOTA_BYTES}"));
+        }
+        if let Some((authority, _)) = &self.tls {
+            // Proxied peer connections come from the hub's address.
+            let hosts = [address(slot), proxy_address(slot), HUB].map(|address| address.to_string());
+            let params = certificates::params(&name, &hosts.each_ref().map(String::as_str))?;
+            let credentials = authority.issue(&self.folder.join("pki").join(&name), &params)?;
+            member.flags.extend(["", "peer-"].map(|side| credentials.etcd_flags(side)).concat());
+        }
+        Ok(member)
     }
 
     /// Returns the program that the slot runs or will run at its next start.
@@ -131,117 +177,79 @@ impl Cluster {
     /// Returns the slots that hold a member.
     pub fn members(&self) -> Vec<usize> {
         let slots = self.lock();
-        self.slots().filter(|slot| slots[*slot].is_member).collect()
+        self.slots().filter(|slot| slots[*slot].member.is_some()).collect()
     }
 
+    /// Returns whether the slot's process runs. Records an unexpected exit as a finding, once.
     pub fn is_running(&self, slot: usize) -> bool {
-        let slots = self.lock();
-        slots[slot].process.as_ref().is_some_and(|process| process.is_running())
+        let Slot { member: Some(member), may_end, .. } = &mut self.lock()[slot] else { return false };
+        let Ok(process) = member.process() else { return false };
+        let Err(exit) = process.ensure_running() else { return true };
+        if !std::mem::replace(may_end, true) {
+            let what = format!("{exit}, by itself; its log:\n{}", process.log.tail(TAIL_LINES));
+            self.recorder.violation("members run", Some(slot), what);
+        }
+        false
     }
 
     /// Starts the slot's member unless it is running.
     pub fn run(&self, slot: usize) -> Outcome {
-        let mut slots = self.lock();
-        if slots[slot].process.as_ref().is_some_and(|process| process.is_running()) {
+        if self.is_running(slot) {
             return Ok(());
         }
-        let Some((initial, state)) = slots[slot].initial.clone() else {
-            return fail(format!("slot {slot} has no member"));
-        };
-        let (life, program) = (slots[slot].life, slots[slot].program.clone());
-        let command = self.command(slot, life, &program, &initial, state)?;
-        let log = self.folder.join(format!("{}.log", name(slot, life)));
-        let start = StartRecord { member: slot, at: self.recorder.now(), is_go: program.is_go() };
-        self.recorder.note(Record::Start(start));
-        let process = Process::start(slot, &log, command, Arc::clone(&self.recorder))?;
-        slots[slot].process = Some(Arc::new(process));
-        Ok(())
-    }
-
-    fn command(
-        &self,
-        slot: usize,
-        life: u32,
-        program: &Program,
-        initial: &str,
-        state: &str,
-    ) -> Outcome<tokio::process::Command> {
-        let data = self.data(slot, life);
-        let scheme = self.scheme();
-        let mut command = command_in(slot);
-        let flags = MemberFlags {
-            name: &name(slot, life),
-            data_dir: &data,
-            client_url: &self.client_url(slot),
-            peer_url: &self.peer_url(slot),
-        };
-        command.arg(&program.path).args(flags.to_args());
-        let mut flag = |name: &str, value: &str| {
-            command.arg(format!("--{name}={value}"));
-        };
-        // The advertised peer URL may differ from the address on which the member listens.
-        flag("listen-peer-urls", &format!("{scheme}://{}:{PEER_PORT}", address(slot)));
-        flag("initial-cluster", initial);
-        flag("initial-cluster-state", state);
-        flag("initial-cluster-token", &format!("chaos-{}", self.setup.seed));
-        flag("snapshot-count", &SNAPSHOT_COUNT.to_string());
+        let Slot { program, member, may_end, .. } = &mut self.lock()[slot];
+        let member = member.as_mut().or_fail(format_args!("slot {slot} has no member"))?;
+        member.programs.etcd.clone_from(&program.path);
+        let mut command = member.command();
         let experimental = if program.is_3_6() { "experimental-" } else { "" };
-        flag(&format!("{experimental}snapshot-catchup-entries"), &SNAPSHOT_CATCHUP_ENTRIES.to_string());
-        flag(&format!("{experimental}watch-progress-notify-interval"), "1s");
-        if self.setup.quota == Quota::Small {
-            flag("quota-backend-bytes", &QUOTA_BYTES.to_string());
-        }
-        if let Some(pki) = &self.pki {
-            let pair = pki.member(slot);
-            for side in ["", "peer-"] {
-                flag(&format!("{side}cert-file"), &pair.certificate.display().to_string());
-                flag(&format!("{side}key-file"), &pair.key.display().to_string());
-                flag(&format!("{side}trusted-ca-file"), &pki.authority().display().to_string());
-                flag(&format!("{side}client-cert-auth"), "true");
-            }
-        }
-        command.args(&self.setup.flags);
-        command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+        command.arg(format!("--{experimental}snapshot-catchup-entries={SNAPSHOT_CATCHUP_ENTRIES}"));
+        command.arg(format!("--{experimental}watch-progress-notify-interval=1s")).args(&self.setup.flags);
         if let (Some(disks), true) = (&self.disks, program.uses_libc) {
             disks.set(slot, Disk::default())?;
-            command.envs(disks.environment(slot, &data));
+            command.envs(disks.environment(slot, &member.data_dir));
         }
-        Ok(command)
+        let start = StartRecord { member: slot, at: self.recorder.now(), is_go: program.is_go() };
+        self.recorder.note(Record::Start(start));
+        *may_end = false;
+        member.start_with(&mut command)
     }
 
+    /// Sends SIGKILL and waits for the exit. Data already passed to the kernel survives.
     pub async fn kill(&self, slot: usize) -> Outcome {
-        match self.process(slot) {
-            Some(process) => process.kill().await,
-            None => Ok(()),
-        }
+        self.may_end(slot);
+        self.signal(slot, Signal::KILL)?;
+        self.wait_end(slot, KILL_LIMIT).await
     }
 
+    /// Sends SIGTERM and waits for the exit.
     pub async fn stop(&self, slot: usize, limit: Duration) -> Outcome {
-        match self.process(slot) {
-            Some(process) => process.stop(limit).await.map(|_| ()),
-            None => Ok(()),
-        }
+        self.may_end(slot);
+        self.signal(slot, Signal::TERM)?;
+        self.wait_end(slot, limit).await
     }
 
     pub fn signal(&self, slot: usize, signal: Signal) -> Outcome {
-        match self.process(slot) {
-            Some(process) => process.signal(signal),
-            None => Ok(()),
-        }
+        let mut slots = self.lock();
+        let process = slots[slot].member.as_mut().and_then(|member| member.process().ok());
+        process.map_or(Ok(()), |process| process.signal(signal))
     }
 
-    /// Allows the member to exit without a finding, because its disk will fail or it will be removed.
+    /// Allows the member to exit from now on, for example because its disk will fail or it will be removed.
     pub fn may_end(&self, slot: usize) {
-        if let Some(process) = self.process(slot) {
-            process.may_end();
+        if self.is_running(slot) {
+            self.lock()[slot].may_end = true;
         }
     }
 
     pub async fn wait_end(&self, slot: usize, limit: Duration) -> Outcome {
-        match self.process(slot) {
-            Some(process) => process.wait_end(limit).await.map(|_| ()),
-            None => Ok(()),
+        let end = Instant::now() + limit;
+        while self.is_running(slot) {
+            if Instant::now() > end {
+                return fail(format!("member {slot} still runs after {} s", limit.as_secs()));
+            }
+            tokio::time::sleep(POLL).await;
         }
+        Ok(())
     }
 
     /// Sets the member's disk faults. Returns false if its program does not support them.
@@ -253,7 +261,7 @@ impl Cluster {
     }
 
     /// Gives the slot a new member with a fresh directory, to be started with [`Cluster::run`].
-    pub fn assign_new_member(&self, slot: usize, known: &[Member]) {
+    pub fn assign_new_member(&self, slot: usize, known: &[etcdserverpb::Member]) -> Outcome {
         let mut slots = self.lock();
         let life = slots[slot].life + 1;
         let url = self.peer_url(slot);
@@ -263,23 +271,15 @@ impl Cluster {
             .flat_map(|member| member.peer_ur_ls.iter().map(|url| format!("{}={url}", member.name)))
             .collect();
         initial.push(format!("{}={url}", name(slot, life)));
-        let slot = &mut slots[slot];
-        slot.life = life;
-        slot.is_member = true;
-        slot.initial = Some((initial.join(","), "existing"));
-        slot.process = None;
+        slots[slot].life = life;
+        slots[slot].member = Some(self.define_member(slot, life, &initial, "existing")?);
+        Ok(())
     }
 
     /// Frees the slot of a removed member and deletes its data.
     pub fn vacate(&self, slot: usize) -> Outcome {
-        let mut slots = self.lock();
-        slots[slot].is_member = false;
-        slots[slot].initial = None;
-        let data = self.data(slot, slots[slot].life);
-        if data.exists() {
-            std::fs::remove_dir_all(&data).during(data.display())?;
-        }
-        Ok(())
+        let member = self.lock()[slot].member.take();
+        member.filter(|member| member.data_dir.exists()).map_or(Ok(()), |mut member| member.wipe())
     }
 
     /// Counts the occurrences of `text` in the logs of all present and former members.
@@ -296,11 +296,7 @@ impl Cluster {
 
     pub fn free_slot(&self) -> Option<usize> {
         let slots = self.lock();
-        self.slots().find(|slot| !slots[*slot].is_member)
-    }
-
-    fn process(&self, slot: usize) -> Option<Arc<Process>> {
-        self.lock()[slot].process.clone()
+        self.slots().find(|slot| slots[*slot].member.is_none())
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Slot>> {
@@ -308,30 +304,27 @@ impl Cluster {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn data(&self, slot: usize, life: u32) -> PathBuf {
-        self.folder.join(DATA).join(name(slot, life))
-    }
-
-    fn scheme(&self) -> &'static str {
-        if self.pki.is_some() { "https" } else { "http" }
+    fn url(&self, address: Ipv4Addr, port: u16) -> Url {
+        Url { scheme: if self.tls.is_some() { "https" } else { "http" }, address: (address, port).into() }
     }
 
     pub fn client_url(&self, slot: usize) -> String {
-        format!("{}://{}:{CLIENT_PORT}", self.scheme(), address(slot))
+        self.url(address(slot), CLIENT_PORT).to_string()
     }
 
+    /// Returns the advertised URL, which is the proxy's if there is one.
     pub fn peer_url(&self, slot: usize) -> String {
-        let address = if self.proxy.is_some() { proxy_address(slot) } else { address(slot) };
-        format!("{}://{address}:{PEER_PORT}", self.scheme())
+        self.url(if self.proxy.is_some() { proxy_address(slot) } else { address(slot) }, PEER_PORT)
+            .to_string()
     }
 
     /// Returns a client with a new connection to this member only.
     pub fn client(&self, slot: usize) -> Outcome<Client> {
         let mut config = Config::to([self.client_url(slot)]);
-        config.tls = self.pki.as_ref().map(|pki| Tls {
-            ca_file: Some(pki.authority()),
-            cert_file: Some(pki.client().certificate),
-            key_file: Some(pki.client().key),
+        config.tls = self.tls.as_ref().map(|(_, client)| Tls {
+            ca_file: Some(client.authority.clone()),
+            cert_file: Some(client.certificate.clone()),
+            key_file: Some(client.key.clone()),
             ..Tls::default()
         });
         Client::new(config).during("make a client")

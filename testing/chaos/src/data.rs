@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use support::failure::{During, Outcome, fail};
+use support::failure::{During, Outcome};
 
 /// Name of the data folder inside a cluster's output folder.
 pub const DATA: &str = "data";
@@ -46,9 +46,5 @@ impl Data {
 }
 
 fn run<const N: usize>(program: &str, arguments: [&OsStr; N]) -> Outcome {
-    let output = Command::new(program).args(arguments).output().during(format!("start {program}"))?;
-    if !output.status.success() {
-        return fail(format!("{program}: {}", String::from_utf8_lossy(&output.stderr).trim()));
-    }
-    Ok(())
+    support::process::output(Command::new(program).args(arguments)).during(program).map(drop)
 }

@@ -67,7 +67,7 @@ pub async fn run(plan: Plan, stop: watch::Receiver<bool>) -> Outcome<Vec<Record>
         has_disks: plan.setup.programs.iter().any(|program| program.uses_libc),
     };
     let Setup { seed, quota, .. } = plan.setup;
-    let cluster = Arc::new(Cluster::start(plan.setup, &plan.folder, Arc::clone(&recorder)).await?);
+    let cluster = Cluster::start(plan.setup, &plan.folder, Arc::clone(&recorder)).await?;
     wait_ready(&cluster, &stop).await?;
     let mut stopping = stop.clone();
     tokio::select! {

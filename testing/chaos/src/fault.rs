@@ -6,14 +6,16 @@ use std::time::Duration;
 use proto::etcdserverpb::MoveLeaderRequest;
 use rustix::process::Signal;
 use support::failure::Outcome;
+use support::namespaces::Cut;
 use support::random::Rng;
 use tokio::sync::watch;
+use tokio::task::block_in_place;
 
+use crate::addresses::machine;
 use crate::cluster::Cluster;
 use crate::history::{FaultRecord, Record};
 use crate::membership;
 use crate::memory::Memory;
-use crate::namespace;
 use crate::operation::Revision;
 use crate::partition::{self, Partition};
 use crate::proxy::Rule;
@@ -88,9 +90,9 @@ impl Injector {
             }
             Fault::Unplug { who, how } => {
                 let slot = self.find(*who).await;
-                namespace::unplug(slot, *how).await?;
+                block_in_place(|| machine(slot).unplug(*how))?;
                 self.hold_with_random_kill(hold).await?;
-                namespace::plug(slot).await?;
+                block_in_place(|| machine(slot).plug())?;
                 Ok(format!("member {slot}, {how:?}, for {} ms", hold.as_millis()))
             }
             Fault::Partition { shape, how } => {
@@ -100,9 +102,9 @@ impl Injector {
                 if *shape == Shape::Flapping {
                     self.flap(pairs, *how, hold).await?;
                 } else {
-                    let partition = Partition::make(&cluster, pairs, *how).await?;
+                    let partition = Partition::make(&cluster, pairs, *how)?;
                     self.hold_with_random_kill(hold).await?;
-                    partition.heal().await?;
+                    partition.heal()?;
                 }
                 Ok(detail)
             }
@@ -268,13 +270,13 @@ impl Injector {
         self.memory.revision() - start
     }
 
-    async fn flap(&mut self, pairs: Vec<(usize, usize)>, how: namespace::Cut, hold: Duration) -> Outcome {
+    async fn flap(&mut self, pairs: Vec<(usize, usize)>, how: Cut, hold: Duration) -> Outcome {
         let end = tokio::time::Instant::now() + hold;
         while tokio::time::Instant::now() < end && !self.is_stopping() {
-            let partition = Partition::make(&self.cluster, pairs.clone(), how).await?;
+            let partition = Partition::make(&self.cluster, pairs.clone(), how)?;
             let cut = Duration::from_millis(200 + self.rng.below(1_300));
             self.hold(cut).await;
-            partition.heal().await?;
+            partition.heal()?;
             let healed = Duration::from_millis(200 + self.rng.below(1_000));
             self.hold(healed).await;
         }

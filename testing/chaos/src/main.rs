@@ -2,6 +2,7 @@
 //!
 //! See the README beside this crate. `cargo xtask chaos` builds the binaries and calls this program.
 
+mod addresses;
 mod availability;
 mod caller;
 mod check;
@@ -20,15 +21,12 @@ mod liar;
 mod linearizable;
 mod load;
 mod maintenance;
-mod member;
 mod membership;
 mod memory;
 mod model;
-mod namespace;
 mod operation;
 mod options;
 mod partition;
-mod pki;
 mod probe;
 mod proxy;
 mod quota;
@@ -107,7 +105,7 @@ fn inside(arguments: &[String]) -> Outcome {
     fs::create_dir_all(&options.out).during(options.out.display())?;
     let out = fs::canonicalize(&options.out).during(options.out.display())?;
     let slots = options.clusters.iter().map(Vec::len).max().unwrap_or(0);
-    Runtime::new().during("start a runtime")?.block_on(namespace::create(slots))?;
+    addresses::create_network(slots)?;
     let episodes = options.episodes();
     println!("seed {}, {} clusters, {}", options.seed, episodes.len(), out.display());
     let mut gaps = Gaps::default();

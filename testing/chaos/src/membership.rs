@@ -27,7 +27,7 @@ pub async fn replace(cluster: &Arc<Cluster>, old: usize) -> Outcome {
         return Ok(());
     }
     let known = list(cluster).await?.unwrap_or_default();
-    cluster.assign_new_member(new, &known);
+    cluster.assign_new_member(new, &known)?;
     cluster.run(new)?;
     if !promote(cluster, &url).await? {
         return Ok(());

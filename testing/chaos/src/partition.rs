@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use support::failure::Outcome;
+use support::namespaces::Cut;
 use support::random::Rng;
+use tokio::task::block_in_place;
 
+use crate::addresses::machine;
 use crate::cluster::Cluster;
-use crate::namespace::{self, Cut};
 use crate::proxy::Rule;
 use crate::schedule::Shape;
 
@@ -18,21 +20,21 @@ pub struct Partition {
 }
 
 impl Partition {
-    pub async fn make(cluster: &Arc<Cluster>, pairs: Vec<(usize, usize)>, how: Cut) -> Outcome<Partition> {
+    pub fn make(cluster: &Arc<Cluster>, pairs: Vec<(usize, usize)>, how: Cut) -> Outcome<Partition> {
         for &(from, to) in &pairs {
             match &cluster.proxy {
                 Some(proxy) => proxy.set(from, to, Rule::Hold),
-                None => namespace::cut(from, to, how).await?,
+                None => block_in_place(|| machine(from).cut(&machine(to), how))?,
             }
         }
         Ok(Partition { cluster: Arc::clone(cluster), pairs, how })
     }
 
-    pub async fn heal(self) -> Outcome {
+    pub fn heal(self) -> Outcome {
         for &(from, to) in &self.pairs {
             match &self.cluster.proxy {
                 Some(proxy) => proxy.set(from, to, Rule::Pass),
-                None => namespace::restore(from, to, self.how).await?,
+                None => block_in_place(|| machine(from).restore(&machine(to), self.how))?,
             }
         }
         Ok(())

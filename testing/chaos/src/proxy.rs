@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
-use crate::namespace::{PEER_PORT, address, proxy_address, slot_of};
+use crate::addresses::{PEER_PORT, address, proxy_address, slot_of};
 
 /// Size of the read buffer, and so of the largest piece forwarded at once.
 const PIECE_BYTES: usize = 16 << 10;

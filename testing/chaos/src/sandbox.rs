@@ -6,8 +6,7 @@
 
 use std::io::Read;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{ExitCode, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,8 +16,6 @@ use tokio::sync::watch;
 
 /// The first argument of the inner program.
 pub const INSIDE: &str = "--inside";
-/// Programs of util-linux and iproute2 that a run needs.
-const TOOLS: [&str; 5] = ["unshare", "nsenter", "mount", "umount", "ip"];
 /// Time limit for the inner program's graceful shutdown.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 /// Interval for polling the inner program's exit.
@@ -26,15 +23,15 @@ const POLL: Duration = Duration::from_millis(50);
 
 /// Re-executes this program in the sandbox and returns its exit code.
 pub fn enter(arguments: &[String]) -> Outcome<ExitCode> {
-    check_prerequisites()?;
+    if !rustix::process::geteuid().is_root() {
+        return fail("needs root: members live in network namespaces of their own");
+    }
     let interrupted = Arc::new(AtomicBool::new(false));
     for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM, signal_hook::consts::SIGHUP] {
         signal_hook::flag::register(signal, Arc::clone(&interrupted)).during("listen for signals")?;
     }
-    let program = std::env::current_exe().during("find this program")?;
-    let mut command = Command::new("unshare");
-    command.args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "--"]);
-    command.arg(program).arg(INSIDE).args(arguments).stdin(Stdio::piped());
+    let mut command = support::namespaces::this_program()?;
+    command.arg(INSIDE).args(arguments).stdin(Stdio::piped());
     // With its own process group, the inner program does not get Ctrl-C and can stop gracefully.
     command.process_group(0);
     let mut child = command.spawn().during("start unshare")?;
@@ -49,35 +46,6 @@ pub fn enter(arguments: &[String]) -> Outcome<ExitCode> {
         }
         std::thread::sleep(POLL);
     }
-}
-
-/// Fails early if root, a tool or namespace support is missing.
-fn check_prerequisites() -> Outcome {
-    if !rustix::process::geteuid().is_root() {
-        return fail("needs root: members live in network namespaces of their own");
-    }
-    for tool in TOOLS {
-        if !is_in_path(tool) {
-            return fail(format!("needs the program {tool} (util-linux, iproute2)"));
-        }
-    }
-    let probe = Command::new("unshare")
-        .args(["--net", "--mount", "--pid", "--fork", "--mount-proc", "--", "ip", "link", "set", "lo", "up"])
-        .stdin(Stdio::null())
-        .output()
-        .during("start unshare")?;
-    if !probe.status.success() {
-        let why = String::from_utf8_lossy(&probe.stderr).trim().to_owned();
-        return fail(format!(
-            "needs network, mount and process namespaces, which this machine refuses: {why}"
-        ));
-    }
-    Ok(())
-}
-
-fn is_in_path(tool: &str) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|folder| Path::new(&folder).join(tool).is_file())
 }
 
 /// Returns a flag that is set when the outer program closes the pipe or exits.

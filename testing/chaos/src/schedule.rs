@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use support::namespaces::{Cut, Unplug};
 use support::random::Rng;
 
 use crate::cluster::Program;
-use crate::namespace::{Cut, Unplug};
 use crate::slow_disk::Disk;
 
 /// The target of a fault. The leader is looked up when the fault is injected.

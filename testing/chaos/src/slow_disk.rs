@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use support::failure::{During, Outcome, fail};
+use support::failure::{During, Outcome};
 
 const SOURCE: &str = include_str!("slow_disk.c");
 
@@ -42,15 +42,9 @@ impl Library {
     pub fn build(folder: &Path) -> Outcome<Library> {
         let (source, library) = (folder.join("slow_disk.c"), folder.join("slow_disk.so"));
         fs::write(&source, SOURCE).during(source.display())?;
-        let compiled = Command::new("cc")
-            .args(["-shared", "-fPIC", "-O1", "-Wall", "-o"])
-            .args([&library, &source])
-            .arg("-ldl")
-            .output()
-            .during("start cc")?;
-        if !compiled.status.success() {
-            return fail(format!("cc: {}", String::from_utf8_lossy(&compiled.stderr).trim()));
-        }
+        let mut compiler = Command::new("cc");
+        compiler.args(["-shared", "-fPIC", "-O1", "-Wall", "-o"]).args([&library, &source]).arg("-ldl");
+        support::process::output(&mut compiler).during("cc")?;
         Ok(Library { library, folder: folder.to_owned() })
     }
 

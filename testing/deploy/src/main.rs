@@ -2,6 +2,8 @@
 //!
 //! Every check runs on Go's etcd first, which validates the check, and then on ours. The outcomes must be
 //! equal. See this crate's README.md.
+//!
+//! Most suites do not start `etcd` through `support::member`: how systemd, a package or a pod starts it is what they test.
 
 mod cgroup;
 mod guide;
@@ -16,7 +18,6 @@ mod options;
 mod packages;
 mod pki;
 mod pod;
-mod probe;
 mod runner;
 mod shell;
 mod static_pod;

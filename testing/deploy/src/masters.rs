@@ -52,7 +52,7 @@ fn install_files(root: &Path, shipped: &Shipped) -> Result<(), String> {
         fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))
     };
     let pki = root.join("etc/etcd/pki");
-    pki::write(&pki, &ADDRESSES.map(str::to_owned))?;
+    pki::write(&pki, &ADDRESSES)?;
     machine::chown_to_etcd(&pki)?;
     for master in MASTERS {
         let unit = shipped.unit.replace("StateDirectory=etcd", &format!("StateDirectory=etcd-{master}"));

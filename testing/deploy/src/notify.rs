@@ -3,15 +3,13 @@
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::ExitStatusExt;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use support::log::Capture;
-use support::member::MemberFlags;
-use support::ports;
-use support::process::{Process, Signal};
-use support::wait::Wait;
+use support::certificates::Credentials;
+use support::failure::Outcome;
+use support::member::{Member, Programs};
+use support::process::Signal;
 use tempfile::TempDir;
 
 use crate::options::Options;
@@ -20,14 +18,6 @@ use crate::transcript::Transcript;
 use crate::{Side, compare, pki};
 
 const LIMIT: Duration = Duration::from_secs(90);
-
-struct Place {
-    folder: TempDir,
-    etcd: PathBuf,
-    etcdctl: PathBuf,
-    client: u16,
-    peer: u16,
-}
 
 pub fn suite(options: &Options) -> Result<(), String> {
     let unit = fs::read_to_string(options.root.join("deploy").join("etcd.service"));
@@ -38,39 +28,45 @@ pub fn suite(options: &Options) -> Result<(), String> {
 fn check(side: &Side, unit: &str) -> Result<Transcript, String> {
     let mut transcript = Transcript::new(side.name);
     let folder = TempDir::new().map_err(|error| error.to_string())?;
-    pki::write(folder.path(), &["127.0.0.1".to_owned()])?;
-    let [client, peer] = ports::free_array().map_err(|error| error.to_string())?;
-    let programs = &side.programs;
-    let place =
-        Place { folder, etcd: programs.join("etcd"), etcdctl: programs.join("etcdctl"), client, peer };
-    verify_unit(&place, unit, &mut transcript)?;
+    let mut member = Member::new("controller-0", &Programs::in_folder(&side.programs), folder.path())?;
+    pki::write(&member.dir, &["127.0.0.1"])?;
+    let dir = member.dir.clone();
+    let credentials = |name: &str| Credentials {
+        authority: dir.join("ca.crt"),
+        certificate: dir.join(format!("{name}.crt")),
+        key: dir.join(format!("{name}.key")),
+    };
+    member.flags = credentials("server").etcd_flags("");
+    (member.client_url.scheme, member.credentials) = ("https", Some(credentials("client")));
+    let member = &mut member;
+    verify_unit(member, unit, &mut transcript)?;
 
-    let (mut member, socket) = place.start(&[], &[])?;
+    let socket = start(member, &[], &[])?;
     let message = receive(&socket)?;
     transcript.expect("notification", message.trim(), "READY=1")?;
-    let health = run(&mut place.ctl(&["endpoint", "health"]))?;
+    let health = run(&mut member.etcdctl_command(&["endpoint", "health"]))?;
     transcript.expect("health at that moment", format!("exit code {}", health.code), "exit code 0")?;
-    succeed(&mut place.ctl(&["put", "greeting", "hello"]))?;
-    member.kill()?;
+    succeed(&mut member.etcdctl_command(&["put", "greeting", "hello"]))?;
+    member.process()?.kill()?;
     transcript.note("killed", describe_exit(member)?);
 
-    let (member, socket) = place.start(&[], &[("ETCD_QUOTA_BACKEND_BYTES", "1234567890")])?;
+    let socket = start(member, &[], &[("ETCD_QUOTA_BACKEND_BYTES", "1234567890")])?;
     receive(&socket)?;
-    let value = succeed(&mut place.ctl(&["get", "greeting", "--print-value-only"]))?;
+    let value = succeed(&mut member.etcdctl_command(&["get", "greeting", "--print-value-only"]))?;
     transcript.expect("after that", value.trim(), "hello")?;
-    member.signal(Signal::TERM)?;
+    member.process()?.signal(Signal::TERM)?;
     transcript.note("ended by SIGTERM", describe_exit(member)?);
     transcript.expect(
         "a variable",
-        place.find_in_log("recognized and used environment variable"),
+        find_in_log(member, "recognized and used environment variable"),
         "logged",
     )?;
 
-    let (child, _socket) = place.start(&[], &[("ETCD_NAME", "x")])?;
-    transcript.note("a flag and its variable at once", describe_exit(child)?);
+    let _socket = start(member, &[], &[("ETCD_NAME", "x")])?;
+    transcript.note("a flag and its variable at once", describe_exit(member)?);
     transcript.expect(
         "the reason",
-        place.find_in_log("conflicting environment variable is shadowed"),
+        find_in_log(member, "conflicting environment variable is shadowed"),
         "logged",
     )?;
     for (flag, file, reason) in [
@@ -79,19 +75,19 @@ fn check(side: &Side, unit: &str) -> Result<Transcript, String> {
         ("--trusted-ca-file", "missing-ca.crt", "missing-ca.crt: no such file or directory"),
         ("--key-file", "client.key", "private key does not match public key"),
     ] {
-        let value = format!("{flag}={}", place.file(file));
-        let (child, _socket) = place.start(&[&value], &[])?;
-        let ended = describe_exit(child)?;
+        let value = format!("{flag}={}", dir.join(file).display());
+        let _socket = start(member, &[&value], &[])?;
+        let ended = describe_exit(member)?;
         transcript.note(&format!("{flag} {file}"), ended);
-        transcript.expect("the reason", place.find_in_log(reason), "logged")?;
+        transcript.expect("the reason", find_in_log(member, reason), "logged")?;
     }
     Ok(transcript)
 }
 
 /// Checks the unit with `systemd-analyze`, which needs no running systemd.
-fn verify_unit(place: &Place, unit: &str, transcript: &mut Transcript) -> Result<(), String> {
-    let path = place.folder.path().join("etcd.service");
-    let etcd = place.etcd.display().to_string();
+fn verify_unit(member: &Member, unit: &str, transcript: &mut Transcript) -> Result<(), String> {
+    let path = member.dir.join("etcd.service");
+    let etcd = member.programs.etcd.display().to_string();
     fs::write(&path, unit.replace("/usr/local/bin/etcd", &etcd)).map_err(|error| error.to_string())?;
     let mut verify = Command::new("systemd-analyze");
     let output = succeed(verify.args(["verify", "--man=no", "--generators=no"]).arg(&path))?;
@@ -100,56 +96,25 @@ fn verify_unit(place: &Place, unit: &str, transcript: &mut Transcript) -> Result
     transcript.expect("systemd-analyze verify", warning.unwrap_or("no warnings"), "no warnings")
 }
 
-impl Place {
-    fn file(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
-    }
+/// Starts the member as systemd would, and returns the socket for its notifications.
+fn start(member: &mut Member, flags: &[&str], variables: &[(&str, &str)]) -> Outcome<UnixDatagram> {
+    let path = member.dir.join("notify");
+    let _left_over = fs::remove_file(&path);
+    let socket = UnixDatagram::bind(&path)?;
+    socket.set_read_timeout(Some(LIMIT))?;
+    member.start_with(
+        member.command().args(flags).env("NOTIFY_SOCKET", &path).envs(variables.iter().copied()),
+    )?;
+    Ok(socket)
+}
 
-    fn start(&self, more: &[&str], variables: &[(&str, &str)]) -> Result<(Process, UnixDatagram), String> {
-        let path = self.folder.path().join("notify");
-        let _left_over = fs::remove_file(&path);
-        let socket = UnixDatagram::bind(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-        socket.set_read_timeout(Some(LIMIT)).map_err(|error| error.to_string())?;
-        let peer_url = &format!("http://127.0.0.1:{}", self.peer);
-        let flags = MemberFlags {
-            name: "controller-0",
-            data_dir: &self.folder.path().join("data"),
-            client_url: &format!("https://127.0.0.1:{}", self.client),
-            peer_url,
-        };
-        let mut command = Command::new(&self.etcd);
-        command
-            .env_clear()
-            .env("NOTIFY_SOCKET", &path)
-            .envs(variables.iter().copied())
-            .args(flags.to_args())
-            .arg(format!("--initial-cluster=controller-0={peer_url}"))
-            .arg(format!("--cert-file={}", self.file("server.crt")))
-            .arg(format!("--key-file={}", self.file("server.key")))
-            .arg(format!("--trusted-ca-file={}", self.file("ca.crt")))
-            .arg("--client-cert-auth")
-            .args(more);
-        let log = self.folder.path().join("log");
-        Ok((Process::start(flags.name, &mut command, &log, Capture::Stderr)?, socket))
-    }
-
-    fn ctl(&self, words: &[&str]) -> Command {
-        let mut command = Command::new(&self.etcdctl);
-        command.arg(format!("--endpoints=https://127.0.0.1:{}", self.client));
-        command.args(["--cacert", &self.file("ca.crt"), "--cert", &self.file("client.crt")]);
-        command.args(["--key", &self.file("client.key")]).args(words);
-        command
-    }
-
-    fn find_in_log(&self, text: &str) -> &'static str {
-        let log = fs::read_to_string(Path::new(&self.file("log"))).unwrap_or_default();
-        if log.contains(text) { "logged" } else { "not logged" }
-    }
+fn find_in_log(member: &Member, text: &str) -> &'static str {
+    if member.log().contains(text) { "logged" } else { "not logged" }
 }
 
 /// Waits for the process to exit and describes its status.
-fn describe_exit(mut process: Process) -> Result<String, String> {
-    let status = process.wait_for_exit(Wait::up_to(LIMIT))?;
+fn describe_exit(member: &mut Member) -> Result<String, String> {
+    let status = member.wait_for_exit()?;
     Ok(match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit code {code}"),
         (None, Some(signal)) => format!("signal {signal}"),

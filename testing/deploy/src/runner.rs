@@ -11,7 +11,6 @@ use support::process::{Process, Signal};
 use support::wait::Wait;
 
 use crate::pod::{Pod, Probe};
-use crate::probe;
 
 const TICK: Duration = Duration::from_millis(100);
 /// A kubelet's default `terminationGracePeriodSeconds`.
@@ -54,7 +53,7 @@ impl ProbeState {
         if Instant::now() < self.next {
             return Ok(());
         }
-        let answer = probe::send(&self.probe);
+        let answer = send(&self.probe);
         self.next = Instant::now() + self.probe.period;
         match answer {
             Ok(()) => (self.passes, self.failures) = (true, 0),
@@ -181,4 +180,15 @@ fn spawn(pod: &Pod, programs: &Path, log: &Path) -> Result<Process, String> {
         .envs(pod.environment.iter().cloned())
         .current_dir("/");
     Ok(Process::start("the container", &mut command, log, Capture::AppendAll)?)
+}
+
+/// Sends a probe as a kubelet does: a status from 200 to 399 within the timeout is a success.
+fn send(Probe { host, port, path, timeout, .. }: &Probe) -> Result<(), String> {
+    let headers = [("User-Agent", "kube-probe/1.37"), ("Accept", "*/*"), ("Connection", "close")];
+    let url = format!("http://{host}:{port}{path}");
+    let response = support::http::Client::new(*timeout).send("GET", url, &headers, b"")?;
+    match response.status {
+        200..400 => Ok(()),
+        status => Err(format!("status {status}: {}", response.text())),
+    }
 }

@@ -52,7 +52,8 @@ fn both(options: &Options, manifest: &str, reference: &Side, ours: &Side) -> Res
 fn in_namespaces(options: &Options, manifest: &str, side: &Side) -> Result<Transcript, String> {
     let mut transcript = Transcript::new(side.name);
     let folder = TempDir::new().map_err(|error| error.to_string())?;
-    let status = namespaces::this_program()?
+    let status = support::namespaces::this_program()?
+        .stdin(std::process::Stdio::null())
         .arg(INSIDE)
         .args([folder.path(), &side.programs, &options.peers])
         .arg(manifest_path(options, manifest))

@@ -41,7 +41,7 @@ fn install_files(root: &Path, unit: &str) -> Result<(), String> {
         fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))
     };
     let pki = root.join("etc/etcd/pki");
-    pki::write(&pki, &["127.0.0.1".to_owned(), ADDRESS.to_owned(), "localhost".to_owned()])?;
+    pki::write(&pki, &["127.0.0.1", ADDRESS, "localhost"])?;
     machine::chown_to_etcd(&pki)?;
     write("systemd/system/etcd.service", unit)?;
     write("systemd/system/course.service", &course())

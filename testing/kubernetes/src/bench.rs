@@ -10,7 +10,7 @@ use support::failure::{During, Failure, Outcome, fail};
 use support::process::Process;
 
 use crate::control_plane::ControlPlane;
-use crate::etcd::{Etcd, Programs};
+use crate::etcd::{Builds, Etcd};
 use crate::host::Host;
 use crate::node::Nodes;
 use crate::pki::{Authorities, Pki};
@@ -39,12 +39,13 @@ pub struct Bench {
 
 impl Bench {
     /// Creates the certificates and the transcript. Starts no process.
-    pub fn create(folder: &Path, kubernetes: &Path, programs: &Programs) -> Outcome<Bench> {
+    pub fn create(folder: &Path, kubernetes: &Path, builds: &Builds) -> Outcome<Bench> {
         fs::create_dir_all(folder.join("logs")).during("create the folder of the run")?;
         let transcript = Transcript::create(&folder.join("transcript.txt"))?;
         let host = Host::loopback("master");
-        let pki = Pki::create(&folder.join("pki"), &Authorities::create()?, &host)?;
-        let etcd = Etcd::new(programs, &pki, &host, folder)?;
+        let pki =
+            Pki::create(&folder.join("pki"), &Authorities::create(&folder.join("authorities"))?, &host)?;
+        let etcd = Etcd::new(builds, &pki, &host, folder)?;
         Ok(Bench {
             transcript,
             etcd,

@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 
 use base64::Engine;
 use support::failure::{During, Outcome};
+use support::member::sum_of_metric;
 use support::process::Process;
 
+use crate::api_client::{Client, Identity};
 use crate::etcd::Etcd;
 use crate::host::Host;
-use crate::http::{Client, Identity};
 use crate::pki::Pki;
 use crate::process;
 use crate::wait;
@@ -116,12 +117,10 @@ impl ControlPlane {
 
         let address = SocketAddr::from((host.address, port));
         let server = format!("https://{address}");
-        let admin =
-            Identity::load(address, &pki.path("ca.crt"), &pki.path("admin.crt"), &pki.path("admin.key"))?;
         Ok(ControlPlane {
             address,
             kubeconfig: pki.kubeconfig("admin", &server)?,
-            admin,
+            admin: Identity::new(address, pki.credentials("admin")),
             apiserver,
             apiserver_command: command,
             controllers: Vec::new(),
@@ -236,13 +235,7 @@ impl ControlPlane {
 
     /// Sums the series of a metric that contain all of `labels`.
     pub fn metric(&self, name: &str, labels: &[&str]) -> Outcome<f64> {
-        let metrics = self.admin().get("/metrics")?;
-        let text = String::from_utf8_lossy(&metrics.body);
-        let lines = text.lines().filter(|line| line.starts_with(name) && !line.starts_with('#'));
-        let wanted = lines.filter(|line| labels.iter().all(|label| line.contains(label)));
-        Ok(wanted
-            .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
-            .fold(0.0, |sum, count| sum + count))
+        Ok(sum_of_metric(&self.admin().get("/metrics")?.text(), name, labels))
     }
 
     /// Collects the results of the cache consistency checks from the metrics and the log.
@@ -269,8 +262,8 @@ impl ControlPlane {
     }
 
     pub fn stop_controllers(&mut self) -> Outcome {
-        for controller in self.controllers.drain(..) {
-            process::stop(controller.process)?;
+        for mut controller in self.controllers.drain(..) {
+            process::stop(&mut controller.process)?;
         }
         Ok(())
     }
@@ -284,8 +277,8 @@ impl ControlPlane {
 }
 
 fn ready(client: &mut Client) -> Result<(), String> {
-    let answer = client.get("/readyz").map_err(|error| error.to_string())?;
-    if answer.status == 200 { Ok(()) } else { Err(String::from_utf8_lossy(&answer.body).into_owned()) }
+    let answer = client.get("/readyz")?;
+    if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
 }
 
 fn client_flags(kubeconfig: &Path, port: u16) -> Vec<String> {

@@ -3,13 +3,13 @@
 //! The same script runs on Go's etcd and on ours, and both must produce the same [`transcript`]. `cargo xtask
 //! kubernetes` builds the binaries and calls this program.
 
+mod api_client;
 mod bench;
 mod control_plane;
 mod etcd;
 mod fill_store;
 mod ha;
 mod host;
-mod http;
 mod node;
 mod options;
 mod pki;
@@ -19,15 +19,21 @@ mod transcript;
 mod wait;
 
 use std::fs;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use support::failure::{During, Outcome, fail};
+use support::member::Programs;
+use support::namespaces;
 
 use crate::bench::Bench;
-use crate::etcd::Programs;
+use crate::etcd::Builds;
 use crate::options::{Options, Script, Subject, USAGE};
 use crate::transcript::Transcript;
+
+/// The first argument of a program that is already in its own namespaces.
+const INSIDE: &str = "--in-own-namespaces";
 
 /// Lines of a log that are shown when a run fails.
 const LOG_TAIL_LINES: usize = 12;
@@ -42,9 +48,11 @@ struct Record {
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1).peekable();
-    let inside = arguments.next_if(|first| first == ha::network::INSIDE).is_some();
+    let inside = arguments.next_if(|first| first == INSIDE).is_some();
     let done = Options::parse(arguments).and_then(|options| match options.script {
-        Script::HighAvailability { .. } if !inside => ha::network::enter(),
+        Script::HighAvailability { .. } if !inside => {
+            Err(namespaces::this_program()?.arg(INSIDE).args(std::env::args_os().skip(1)).exec().into())
+        }
         _ => both(&options),
     });
     match done {
@@ -60,13 +68,12 @@ fn both(options: &Options) -> Outcome {
     wait::listen_for_interrupts()?;
     let kubernetes = program(&options.peers, options.kubernetes)?;
     let go = program(&options.peers, "etcd-3.7")?;
-    let reference = Programs {
+    let go = Programs {
         etcd: program(&go, "etcd")?,
-        reference_etcd: program(&go, "etcd")?,
         etcdctl: program(&go, "etcdctl")?,
-        reference_etcdctl: program(&go, "etcdctl")?,
         etcdutl: program(&go, "etcdutl")?,
     };
+    let reference = Builds { tested: go.clone(), reference: go.clone() };
     let mut reference_record = None;
     if options.on_reference {
         println!("on Go's etcd");
@@ -80,14 +87,13 @@ fn both(options: &Options) -> Outcome {
     let (Some(etcd), Some(etcdctl)) = (&options.etcd, &options.etcdctl) else {
         return fail(format!("--etcd and --etcdctl are required\n{USAGE}"));
     };
-    let etcdutl = options.etcdutl.as_ref().unwrap_or(&reference.etcdutl);
-    let ours = Programs {
+    let etcdutl = options.etcdutl.as_ref().unwrap_or(&go.etcdutl);
+    let tested = Programs {
         etcd: fs::canonicalize(etcd).during(etcd.display())?,
         etcdctl: fs::canonicalize(etcdctl).during(etcdctl.display())?,
-        reference_etcd: reference.etcd,
-        reference_etcdctl: reference.etcdctl,
         etcdutl: fs::canonicalize(etcdutl).during(etcdutl.display())?,
     };
+    let ours = Builds { tested, reference: go };
     println!("on our etcd");
     let (our_record, done) = once(Subject::Kelson, options, &kubernetes, &ours, reference_record.as_ref())?;
     let Some(reference_record) = reference_record else { return done };
@@ -119,7 +125,7 @@ fn once(
     subject: Subject,
     options: &Options,
     kubernetes: &Path,
-    programs: &Programs,
+    builds: &Builds,
     earlier: Option<&Record>,
 ) -> Outcome<(Record, Outcome)> {
     let folder = &options.out.join(if subject == Subject::Go { "reference" } else { "ours" });
@@ -132,13 +138,13 @@ fn once(
     let mut record = Record::default();
     let done = match options.script {
         Script::Single { kill_rounds, soak } => {
-            let mut bench = Bench::create(&folder, kubernetes, programs)?;
+            let mut bench = Bench::create(&folder, kubernetes, builds)?;
             let done = steps::all(&mut bench, kill_rounds, soak);
             finish(&mut bench.transcript, done, &mut record)
             // Dropping `bench` here stops all processes before their logs are printed.
         }
         Script::FillStore { depth } => {
-            let mut bench = Bench::create(&folder, kubernetes, programs)?;
+            let mut bench = Bench::create(&folder, kubernetes, builds)?;
             let mut run = fill_store::Run::new(&mut bench, subject)?;
             let done = run.all(depth);
             record.timeline = run.end(earlier.map_or(&[], |earlier| &earlier.timeline));
@@ -146,7 +152,7 @@ fn once(
         }
         Script::HighAvailability { depth, ref parts } => {
             let plan = ha::Plan::new(depth, parts);
-            let mut run = ha::Run::create(&folder, kubernetes, programs, &plan)?;
+            let mut run = ha::Run::create(&folder, kubernetes, builds, &plan)?;
             let done = run.all(&plan);
             record.gaps = run.gaps();
             finish(run.transcript(), done, &mut record)

@@ -4,7 +4,6 @@
 //! uses a node certificate and has only a node's permissions.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
@@ -13,7 +12,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use support::failure::{During, Outcome, fail};
 
-use crate::http::{Client, Identity, Next};
+use crate::api_client::{Client, Identity, Next};
 use crate::pki::Pki;
 
 /// A kubelet renews its lease of 40 s every 10 s.
@@ -45,7 +44,7 @@ impl Nodes {
             }
             let node = Node {
                 index,
-                identity: identity(pki, &name, *first)?,
+                identity: Identity::new(*first, pki.credentials(&name)).with_limit(REQUEST_LIMIT),
                 name,
                 servers: Arc::clone(&all),
                 stop: Arc::clone(&stop),
@@ -70,13 +69,6 @@ impl Drop for Nodes {
             crate::wait::join(thread);
         }
     }
-}
-
-fn identity(pki: &Pki, name: &str, server: SocketAddr) -> Outcome<Identity> {
-    let file = |extension: &str| pki.path(&format!("{name}.{extension}"));
-    let ca = pki.path("ca.crt");
-    let identity = Identity::load(server, Path::new(&ca), &file("crt"), &file("key"))?;
-    Ok(identity.with_limit(REQUEST_LIMIT))
 }
 
 struct Node {

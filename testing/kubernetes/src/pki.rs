@@ -4,28 +4,15 @@
 //! with kubeadm, client certificates have no subject alternative names.
 
 use std::fs;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
-    KeyUsagePurpose, SanType,
-};
-use support::failure::{During, Outcome};
+use support::certificates::rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
+use support::certificates::rcgen::{DnType, KeyPair};
+use support::certificates::{self, Authority, Credentials, KeyKind};
+use support::failure::Outcome;
 
 use crate::host::Host;
-
-type Authority = CertifiedIssuer<'static, KeyPair>;
-
-/// Which side of TLS a certificate is good for.
-#[derive(Clone, Copy, PartialEq)]
-enum Use {
-    Client,
-    Server,
-    /// For etcd members, which are also clients of their own port and of their peers.
-    Both,
-}
 
 /// The CAs and the service account key, shared by all control planes as in a kubeadm cluster.
 pub struct Authorities {
@@ -35,9 +22,13 @@ pub struct Authorities {
 }
 
 impl Authorities {
-    pub fn create() -> Outcome<Arc<Authorities>> {
-        let [kubernetes, etcd] = [authority("kubernetes")?, authority("etcd-ca")?];
-        Ok(Arc::new(Authorities { kubernetes, etcd, service_account: key()? }))
+    /// Creates RSA keys, as kubeadm does by default, and writes the CAs to `folder`.
+    pub fn create(folder: &Path) -> Outcome<Arc<Authorities>> {
+        let create = |name| {
+            Authority::from_params(&folder.join(name), certificates::authority_params(name), KeyKind::Rsa)
+        };
+        let (kubernetes, etcd) = (create("kubernetes")?, create("etcd-ca")?);
+        Ok(Arc::new(Authorities { kubernetes, etcd, service_account: KeyKind::Rsa.generate()? }))
     }
 }
 
@@ -50,27 +41,27 @@ pub struct Pki {
 impl Pki {
     /// Creates all certificates and keys except those of the nodes.
     pub fn create(folder: &Path, authorities: &Arc<Authorities>, host: &Host) -> Outcome<Pki> {
-        fs::create_dir_all(folder.join("etcd")).during("create the folder of certificates")?;
         let pki = Pki { folder: folder.to_owned(), authorities: Arc::clone(authorities) };
         let (ca, etcd_ca) = (&authorities.kubernetes, &authorities.etcd);
-        pki.write_authority("ca", ca)?;
-        pki.write_authority("etcd/ca", etcd_ca)?;
+        ca.copy_to(&pki.path("ca"))?;
+        etcd_ca.copy_to(&pki.path("etcd/ca"))?;
 
         let (name, address) = (host.name.as_str(), host.address.to_string());
         let mut here = vec!["localhost", "127.0.0.1", "::1"];
         if !host.is_loopback() {
             here.push(&address);
         }
+        // Members are also clients of their own port and of their peers.
         let member = [&[name], &here[..]].concat();
-        pki.issue("etcd/server", etcd_ca, name, None, Use::Both, &member)?;
-        pki.issue("etcd/peer", etcd_ca, name, None, Use::Both, &member)?;
+        pki.issue("etcd/server", etcd_ca, name, None, &[ServerAuth, ClientAuth], &member)?;
+        pki.issue("etcd/peer", etcd_ca, name, None, &[ServerAuth, ClientAuth], &member)?;
         let probe = "kube-etcd-healthcheck-client";
-        pki.issue("etcd/healthcheck-client", etcd_ca, probe, None, Use::Client, &[])?;
+        pki.issue("etcd/healthcheck-client", etcd_ca, probe, None, &[ClientAuth], &[])?;
         let apiserver = "kube-apiserver-etcd-client";
-        pki.issue("apiserver-etcd-client", etcd_ca, apiserver, None, Use::Client, &[])?;
+        pki.issue("apiserver-etcd-client", etcd_ca, apiserver, None, &[ClientAuth], &[])?;
 
         let service = ["kubernetes", "kubernetes.default", "kubernetes.default.svc", "10.0.0.1"];
-        pki.issue("apiserver", ca, "kube-apiserver", None, Use::Server, &[&service, &here[..]].concat())?;
+        pki.issue("apiserver", ca, "kube-apiserver", None, &[ServerAuth], &[&service, &here[..]].concat())?;
         pki.client("admin", "kubernetes-admin", Some("system:masters"))?;
         pki.client("controller-manager", "system:kube-controller-manager", None)?;
         pki.client("scheduler", "system:kube-scheduler", None)?;
@@ -82,21 +73,23 @@ impl Pki {
 
     /// Issues a client certificate from the API server's CA.
     pub fn client(&self, file: &str, common_name: &str, organization: Option<&str>) -> Outcome {
-        self.issue(file, &self.authorities.kubernetes, common_name, organization, Use::Client, &[])
+        self.issue(file, &self.authorities.kubernetes, common_name, organization, &[ClientAuth], &[])
     }
 
     pub fn path(&self, file: &str) -> PathBuf {
         self.folder.join(file)
     }
 
+    /// Returns the files of a client of the API server.
+    pub fn credentials(&self, user: &str) -> Credentials {
+        let [certificate, key] = ["crt", "key"].map(|extension| self.path(&format!("{user}.{extension}")));
+        Credentials { authority: self.path("ca.crt"), certificate, key }
+    }
+
     /// Writes a kubeconfig for `user` into the certificate folder and returns its path.
     pub fn kubeconfig(&self, user: &str, server: &str) -> Outcome<PathBuf> {
         let path = self.folder.join(format!("{user}.conf"));
-        let (ca, certificate, key) = (
-            self.path("ca.crt").display().to_string(),
-            self.path(&format!("{user}.crt")).display().to_string(),
-            self.path(&format!("{user}.key")).display().to_string(),
-        );
+        let Credentials { authority: ca, certificate, key } = self.credentials(user);
         let config = serde_json::json!({
             "apiVersion": "v1",
             "kind": "Config",
@@ -109,57 +102,20 @@ impl Pki {
         Ok(path)
     }
 
-    fn write_authority(&self, file: &str, authority: &Authority) -> Outcome {
-        fs::write(self.path(&format!("{file}.crt")), authority.pem())?;
-        fs::write(self.path(&format!("{file}.key")), authority.key().serialize_pem())?;
-        Ok(())
-    }
-
     fn issue(
         &self,
         file: &str,
         authority: &Authority,
         common_name: &str,
         organization: Option<&str>,
-        good_for: Use,
+        usages: &[ExtendedKeyUsagePurpose],
         names: &[&str],
     ) -> Outcome {
-        let mut params = CertificateParams::default();
-        params.distinguished_name.push(DnType::CommonName, common_name);
+        let mut params = certificates::params(common_name, names)?;
         if let Some(organization) = organization {
             params.distinguished_name.push(DnType::OrganizationName, organization);
         }
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
-        if good_for != Use::Client {
-            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
-        }
-        if good_for != Use::Server {
-            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
-        }
-        for name in names {
-            params.subject_alt_names.push(match name.parse::<IpAddr>() {
-                Ok(address) => SanType::IpAddress(address),
-                Err(_) => SanType::DnsName((*name).try_into()?),
-            });
-        }
-        let key = key()?;
-        let certificate = params.signed_by(&key, authority).during(file)?;
-        fs::write(self.path(&format!("{file}.crt")), certificate.pem())?;
-        fs::write(self.path(&format!("{file}.key")), key.serialize_pem())?;
-        Ok(())
+        params.extended_key_usages = usages.to_vec();
+        authority.issue(&self.path(file), &params).map(drop)
     }
-}
-
-/// Generates an RSA key, kubeadm's default.
-fn key() -> Outcome<KeyPair> {
-    KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).during("generate a key")
-}
-
-fn authority(common_name: &str) -> Outcome<Authority> {
-    let mut params = CertificateParams::default();
-    params.distinguished_name.push(DnType::CommonName, common_name);
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.key_usages =
-        vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    CertifiedIssuer::self_signed(params, key()?).during(common_name)
 }

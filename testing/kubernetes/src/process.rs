@@ -12,7 +12,7 @@ use support::process::{Process, Signal};
 
 use crate::wait;
 
-/// Time limit for a process to exit after SIGTERM.
+/// Time limit for a process to exit after SIGTERM, and for [`must`].
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 
 /// Starts a long-running program and appends its output to `<logs>/<name>.log`.
@@ -29,9 +29,9 @@ pub fn exit_text(process: &mut Process) -> Result<String, String> {
 }
 
 /// Sends SIGTERM and returns the exit status as text. Ctrl-C interrupts the wait.
-pub fn stop(mut process: Process) -> Outcome<String> {
+pub fn stop(process: &mut Process) -> Outcome<String> {
     process.signal(Signal::TERM)?;
-    wait::until(&format!("{} exits", process.name), STOP_LIMIT, || exit_text(&mut process))
+    wait::until(&format!("{} exits", process.name), STOP_LIMIT, || exit_text(process))
 }
 
 /// The output and result of a finished command.
@@ -89,6 +89,11 @@ pub fn run(command: &mut Command, input: Option<&[u8]>, limit: Duration) -> Outc
         let stderr = String::from_utf8_lossy(&error_reader.join().unwrap_or_default()).into_owned();
         Ok(Ran { success: status.success(), stdout, stderr })
     })
+}
+
+/// Runs a program that must succeed.
+pub fn must(program: &str, arguments: &[&str]) -> Outcome {
+    run(Command::new(program).args(arguments), None, STOP_LIMIT)?.must(program).map(drop)
 }
 
 fn read_all(source: Option<&mut impl std::io::Read>) -> Vec<u8> {

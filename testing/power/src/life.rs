@@ -56,7 +56,7 @@ impl Life {
     /// cut or time is up.
     pub async fn live(&self, cluster: &mut Cluster, load: &mut Load) -> Result<(), String> {
         let members = cluster.clients();
-        let disk = cluster.members[self.member].disk.clone();
+        let disk = cluster.disks[self.member].clone();
         let arm = || disk.lock().arm(self.moment);
         if self.is_early {
             arm();

@@ -12,11 +12,11 @@ mod ledger;
 mod life;
 mod load;
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use support::failure::Outcome;
 use support::random::Rng;
 
 use cluster::Cluster;
@@ -127,7 +127,7 @@ async fn try_cluster(
     end: Instant,
     cuts: &mut u32,
     writes: &mut u64,
-) -> io::Result<Option<String>> {
+) -> Outcome<Option<String>> {
     std::fs::create_dir_all(folder)?;
     let mut rng = Rng::new(seed);
     let behaviour = Behaviour {
@@ -154,7 +154,7 @@ async fn try_cluster(
         let how = life.moment.filter(|_| cluster.power.is_off());
         let how = how.map_or_else(|| "at any time".to_owned(), |moment| format!("{moment:?}"));
         println!("  {calls} calls, power cut: {how}, {:?} lost", life.loss);
-        cluster.cut(life.loss)?;
+        cluster.cut(life.loss);
         *cuts += 1;
     }
     *writes += load.verified_writes();

@@ -44,7 +44,8 @@ impl Cgroup {
     /// Writes a script that runs `program` inside the cgroup, so that the program sees the limit at its start.
     pub fn launcher(&self, program: &Path, home: &Path) -> Result<PathBuf, Failure> {
         let quote = |path: &Path| format!("'{}'", path.display().to_string().replace('\'', r"'\''"));
-        let (processes, program) = (quote(&self.folder.join("cgroup.procs")), quote(program));
+        let (processes, program) =
+            (quote(&self.folder.join("cgroup.procs")), quote(&std::path::absolute(program)?));
         let script = home.join("launcher");
         fs::write(&script, format!("#!/bin/sh\necho $$ > {processes} && exec {program} \"$@\"\n"))?;
         fs::set_permissions(&script, fs::Permissions::from_mode(0o755))?;

@@ -41,8 +41,12 @@ fn build_and_enter(options: &Options) -> Outcome {
 
     let peers = options.peers.canonicalize()?;
     let path = format!("{}:{}/kubernetes:/usr/sbin:/usr/bin:/sbin:/bin", ours.display(), peers.display());
-    let mut inside = namespaces::this_program().map_err(Failure)?;
-    inside.arg(INSIDE).arg(peers.join("etcd-3.6/etcd")).current_dir(&folder);
+    let mut inside = support::namespaces::this_program()?;
+    inside
+        .stdin(std::process::Stdio::null())
+        .arg(INSIDE)
+        .arg(peers.join("etcd-3.6/etcd"))
+        .current_dir(&folder);
     // The user's variables could point the tools at a proxy or at a real cluster.
     let status = inside.env_clear().env("PATH", path).env("HOME", folder.path()).status()?;
     remove_cgroups(&container_name(folder.path()))?;

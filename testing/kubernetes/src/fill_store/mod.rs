@@ -8,9 +8,10 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use support::failure::{Outcome, fail};
+use support::member::Programs;
 
 use crate::bench::{Bench, SOON};
-use crate::etcd::{Etcd, Programs};
+use crate::etcd::{Builds, Etcd};
 use crate::host::Host;
 use crate::options::{Depth, Subject};
 use crate::{steps, wait};
@@ -37,13 +38,15 @@ impl Run<'_> {
     pub fn new(bench: &mut Bench, subject: Subject) -> Outcome<Run<'_>> {
         let folder = bench.folder.join("witness");
         fs::create_dir_all(folder.join("logs"))?;
-        let programs =
-            Programs { etcd: bench.etcd.programs.reference_etcd.clone(), ..bench.etcd.programs.clone() };
-        let mut witness = Etcd::new(&programs, &bench.pki, &Host::loopback("witness"), &folder)?;
-        witness.bootstrap.cluster += &format!(",{}", bench.etcd.bootstrap.cluster);
-        bench.etcd.bootstrap = witness.bootstrap.clone();
-        witness.extra_flags.push("--quota-backend-bytes=-1".to_owned());
-        bench.etcd.extra_flags.push(format!("--quota-backend-bytes={}", QUOTA_MIB << 20));
+        let go = &bench.etcd.reference;
+        let tested = Programs { etcd: go.etcd.clone(), ..bench.etcd.member.programs.clone() };
+        let builds = Builds { tested, reference: go.clone() };
+        let mut witness = Etcd::new(&builds, &bench.pki, &Host::loopback("witness"), &folder)?;
+        witness.member.initial_cluster =
+            Some(support::cluster::initial([&witness.member, &bench.etcd.member]));
+        bench.etcd.member.initial_cluster.clone_from(&witness.member.initial_cluster);
+        witness.member.flags.push("--quota-backend-bytes=-1".to_owned());
+        bench.etcd.member.flags.push(format!("--quota-backend-bytes={}", QUOTA_MIB << 20));
         bench.apiserver_flags = &["--etcd-compaction-interval=5s"];
         let name = if subject == Subject::Go { "Go's etcd" } else { "Kelson" };
         let timeline = vec![

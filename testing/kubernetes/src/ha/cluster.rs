@@ -10,14 +10,15 @@ use std::time::Duration;
 
 use serde_json::Value;
 use support::failure::{During, Failure, Outcome, fail};
+use support::namespaces::{Machine, Unplug};
 
+use crate::api_client::Identity;
 use crate::control_plane::ControlPlane;
-use crate::etcd::{Etcd, Programs};
+use crate::etcd::{Builds, Etcd};
 use crate::ha::disk::Disk;
 use crate::ha::gap::Gap;
 use crate::ha::network::Network;
 use crate::host::Host;
-use crate::http::Identity;
 use crate::node::Nodes;
 use crate::pki::{Authorities, Pki};
 use crate::process::{Ran, run};
@@ -42,6 +43,7 @@ const APISERVER_FLAGS: [&str; 3] = [
 
 pub struct Master {
     pub host: Host,
+    pub machine: Machine,
     /// The member's freezable disk, if any. Declared before `etcd` so that it is dropped first; see [`Disk`].
     disk: Option<Disk>,
     pub etcd: Etcd,
@@ -91,14 +93,14 @@ pub struct Status {
 pub struct Cluster {
     pub transcript: Transcript,
     pub masters: Vec<Master>,
-    pub network: Network,
+    network: Network,
     pub folder: PathBuf,
     /// The longest times without a write, one for each fault so far.
     pub gaps: Vec<Gap>,
     /// Controllers that had to be started again.
     pub controller_restarts: usize,
     authorities: Arc<Authorities>,
-    programs: Programs,
+    builds: Builds,
     kubernetes: PathBuf,
     nodes: Option<Nodes>,
     /// Number of workloads started. Used to name their namespaces.
@@ -108,12 +110,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// Creates the hosts, the certificates and the transcript. Starts no process.
-    pub fn create(
-        folder: &Path,
-        kubernetes: &Path,
-        programs: &Programs,
-        storage: Storage,
-    ) -> Outcome<Cluster> {
+    pub fn create(folder: &Path, kubernetes: &Path, builds: &Builds, storage: Storage) -> Outcome<Cluster> {
         let mut cluster = Cluster {
             transcript: Transcript::create(&folder.join("transcript.txt"))?,
             masters: Vec::new(),
@@ -121,8 +118,8 @@ impl Cluster {
             folder: folder.to_owned(),
             gaps: Vec::new(),
             controller_restarts: 0,
-            authorities: Authorities::create()?,
-            programs: programs.clone(),
+            authorities: Authorities::create(&folder.join("authorities"))?,
+            builds: builds.clone(),
             kubernetes: kubernetes.to_owned(),
             nodes: None,
             load_count: 0,
@@ -133,7 +130,7 @@ impl Cluster {
         }
         let all = cluster.initial_cluster();
         for master in &mut cluster.masters {
-            master.etcd.bootstrap.cluster.clone_from(&all);
+            master.etcd.member.initial_cluster = Some(all.clone());
         }
         Ok(cluster)
     }
@@ -141,26 +138,26 @@ impl Cluster {
     /// Adds the host `m<number>` with its certificates. Starts no process.
     pub fn add_machine(&mut self, number: usize) -> Outcome {
         let name = format!("m{number}");
-        let host = self.network.add(&name, 10 + u8::try_from(number)?)?;
+        let machine = self.network.add(&name, 10 + u8::try_from(number)?)?;
+        let host = Host::on(&machine);
         let folder = self.folder.join(&name);
         fs::create_dir_all(folder.join("logs")).during(folder.display())?;
         let pki = Pki::create(&folder.join("pki"), &self.authorities, &host)?;
-        let mut etcd = Etcd::new(&self.programs, &pki, &host, &folder)?;
+        let mut etcd = Etcd::new(&self.builds, &pki, &host, &folder)?;
         let disk = match self.storage {
             Storage::Shared => None,
             Storage::Own => Some(Disk::create(&folder.join("disk"))?),
         };
         if let Some(disk) = &disk {
-            etcd.data_dir = disk.folder.join("etcd");
+            etcd.member.data_dir = disk.folder.join("etcd");
         }
-        self.masters.push(Master { host, disk, etcd, folder, pki, plane: None });
+        self.masters.push(Master { host, machine, disk, etcd, folder, pki, plane: None });
         Ok(())
     }
 
     /// Returns the `--initial-cluster` value for the current masters.
     pub fn initial_cluster(&self) -> String {
-        let one = |master: &Master| format!("{}={}", master.host.name, master.etcd.peer_url());
-        self.masters.iter().map(one).collect::<Vec<_>>().join(",")
+        support::cluster::initial(self.masters.iter().map(|master| &master.etcd.member))
     }
 
     pub fn start_members(&mut self) -> Outcome {
@@ -198,8 +195,8 @@ impl Cluster {
     /// Removes a host and kills its processes.
     pub fn remove_machine(&mut self, index: usize) -> Outcome {
         let mut master = self.masters.remove(index);
-        self.network.cut(&master.host)?;
-        master.etcd.kill()?;
+        master.machine.unplug(Unplug::Port)?;
+        master.etcd.member.kill();
         // Dropping kills the components. A graceful stop would keep trying to write.
         drop(master);
         Ok(())
@@ -281,7 +278,7 @@ impl Cluster {
     /// Returns the index of the leader's master. Fails unless all responding members agree.
     pub fn leader(&self) -> Result<usize, String> {
         let all: BTreeMap<usize, Status> = (0..self.masters.len())
-            .filter(|index| self.masters[*index].etcd.process().is_ok())
+            .filter(|index| self.masters[*index].etcd.member.pid().is_some())
             .filter_map(|index| Some((index, self.status(index).ok()?)))
             .collect();
         let Some(newest) = all.values().max_by_key(|status| status.term) else {
@@ -326,8 +323,8 @@ impl Cluster {
         self.all().into_iter().filter(|other| *other != index).collect()
     }
 
-    pub fn other_hosts(&self, index: usize) -> Vec<Host> {
-        self.others(index).into_iter().map(|other| self.masters[other].host.clone()).collect()
+    pub fn other_machines(&self, index: usize) -> Vec<Machine> {
+        self.others(index).into_iter().map(|other| self.masters[other].machine.clone()).collect()
     }
 
     /// Runs kubectl against one master's API server, without writing to the transcript.

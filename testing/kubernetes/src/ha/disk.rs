@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use support::failure::{During, Outcome};
 
-use crate::ha::network::must;
+use crate::process::must;
 
 /// Room for one member's data; the file is sparse.
 const SIZE_BYTES: u64 = 1 << 30;

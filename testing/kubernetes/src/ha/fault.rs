@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
 use support::failure::Outcome;
+use support::namespaces::{Cut, Unplug};
 
 use crate::ha::cluster::{Cluster, SOON};
 use crate::ha::gap::table;
@@ -58,30 +58,31 @@ impl Fault {
     }
 
     fn begin(self, cluster: &mut Cluster, victim: usize) -> Outcome {
-        let others = cluster.other_hosts(victim);
-        let Cluster { masters, network, .. } = cluster;
-        let master = &mut masters[victim];
+        let others = cluster.other_machines(victim);
+        let master = &mut cluster.masters[victim];
         match self {
-            Fault::Kill => master.etcd.kill(),
-            Fault::Pause => master.etcd.process()?.signal(Signal::STOP),
+            Fault::Kill => {
+                master.etcd.member.kill();
+                Ok(())
+            }
+            Fault::Pause => master.etcd.member.freeze(),
             Fault::Stop => master.etcd.stop().map(drop),
-            Fault::Cut => network.cut(&master.host),
-            Fault::Deafen => others.iter().try_for_each(|other| network.silence(other, &master.host)),
-            Fault::Mute => others.iter().try_for_each(|other| network.silence(&master.host, other)),
+            Fault::Cut => master.machine.unplug(Unplug::Port),
+            Fault::Deafen => others.iter().try_for_each(|other| other.cut(&master.machine, Cut::Silent)),
+            Fault::Mute => others.iter().try_for_each(|other| master.machine.cut(other, Cut::Silent)),
             Fault::Stall => master.disk()?.freeze(),
         }
     }
 
     fn end(self, cluster: &mut Cluster, victim: usize) -> Outcome {
-        let others = cluster.other_hosts(victim);
-        let Cluster { masters, network, .. } = cluster;
-        let master = &mut masters[victim];
+        let others = cluster.other_machines(victim);
+        let master = &mut cluster.masters[victim];
         match self {
             Fault::Kill | Fault::Stop => master.etcd.start(),
-            Fault::Pause => master.etcd.process()?.signal(Signal::CONT),
-            Fault::Cut => network.heal(&master.host),
-            Fault::Deafen => others.iter().try_for_each(|other| network.end_silence(other, &master.host)),
-            Fault::Mute => others.iter().try_for_each(|other| network.end_silence(&master.host, other)),
+            Fault::Pause => master.etcd.member.thaw(),
+            Fault::Cut => master.machine.plug(),
+            Fault::Deafen => others.iter().try_for_each(|other| other.restore(&master.machine, Cut::Silent)),
+            Fault::Mute => others.iter().try_for_each(|other| master.machine.restore(other, Cut::Silent)),
             Fault::Stall => master.disk()?.thaw(),
         }
     }

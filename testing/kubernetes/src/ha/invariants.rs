@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use support::failure::{Failure, Outcome, fail};
+use support::http::Response;
 
+use crate::api_client::{Client, Identity};
 use crate::ha::Plan;
 use crate::ha::cluster::{Cluster, NODE_COUNT, SOON};
 use crate::ha::load::{Written, revision};
-use crate::http::{Client, Identity, Response};
 use crate::wait;
 
 /// Runs all checks.

@@ -10,13 +10,13 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use support::failure::{During, Failure, Outcome, fail};
+use support::failure::{During, Failure, Outcome};
 
 use crate::ha::cluster::{Cluster, SOON};
-use crate::ha::network::must;
 use crate::ha::rolling::SNAPSHOT_FLAGS;
 use crate::ha::{Plan, invariants};
 use crate::process;
+use crate::process::must;
 
 /// Number of the joining host, not used by any other part.
 const NUMBER: usize = 9;
@@ -60,10 +60,10 @@ fn prepare_host(cluster: &mut Cluster) -> Outcome<usize> {
     for (path, name) in FOLDERS {
         let folder = master.folder.join(name);
         fs::create_dir_all(&folder).during(folder.display())?;
-        master.host.mount(&folder, Path::new(path));
+        master.host.mount(&folder, path);
     }
     master.etcd.host = master.host.clone();
-    master.etcd.data_dir = master.folder.join("etcd");
+    master.etcd.member.data_dir = master.folder.join("etcd");
     let kubernetes = master.folder.join("kubernetes");
     fs::create_dir_all(kubernetes.join("pki/etcd")).during(kubernetes.display())?;
     for file in ["ca.crt", "ca.key", "sa.key", "sa.pub", "etcd/ca.crt", "etcd/ca.key"] {
@@ -80,15 +80,8 @@ fn prepare_host(cluster: &mut Cluster) -> Outcome<usize> {
 /// Creates the paths of [`FOLDERS`] in private overlays, leaving the real `/etc` and `/var/lib` unchanged.
 fn make_mount_points(scratch: &Path) -> Outcome {
     fs::create_dir_all(scratch).during(scratch.display())?;
-    let text = |path: &Path| path.display().to_string();
-    must("mount", &["-t", "tmpfs", "tmpfs", &text(scratch)])?;
-    for (number, above) in ["/etc", "/var/lib"].into_iter().enumerate() {
-        let [upper, work] = ["upper", "work"].map(|name| scratch.join(format!("{name}-{number}")));
-        fs::create_dir_all(&upper)?;
-        fs::create_dir_all(&work)?;
-        let how = format!("lowerdir={above},upperdir={},workdir={}", text(&upper), text(&work));
-        must("mount", &["-t", "overlay", "overlay", "-o", &how, above])?;
-    }
+    must("mount", &["-t", "tmpfs", "tmpfs", &scratch.to_string_lossy()])?;
+    support::namespaces::overlay_system_folders(scratch)?;
     for (path, _) in FOLDERS {
         fs::create_dir_all(path).during(path)?;
     }
@@ -260,7 +253,7 @@ fn reset(cluster: &mut Cluster, plan: &Plan, index: usize, leads: Leads) -> Outc
     let name = cluster.name(index).to_owned();
     cluster.transcript.output(&format!("{name}'s etcd ended with {status}"));
     cluster.transcript.check("it is no member any more", member(cluster, index)?.is_none());
-    let left = fs::read_dir(&cluster.masters[index].etcd.data_dir)?.count();
+    let left = fs::read_dir(&cluster.masters[index].etcd.member.data_dir)?.count();
     cluster.transcript.check_equal("files left in /var/lib/etcd", &left.to_string(), "0");
     cluster.wait_writes(&load, &others)?;
     cluster.hold(plan.hold.saturating_sub(since.elapsed()))?;
@@ -284,21 +277,15 @@ fn kubeadm(cluster: &mut Cluster, index: usize, words: &[&str]) -> Outcome<Strin
     command.args(words).arg("--v=5");
     let name = format!("kubeadm-{}", words.join("-").replace(['/', '='], "-"));
     let name: String = name.chars().take(40).collect();
-    let log = master.folder.join("logs").join(format!("{name}.log"));
-    let begins = fs::metadata(&log).map_or(0, |known| known.len());
     let mut process = process::start(&name, &master.folder.join("logs"), &mut command)?;
     let status = cluster.wait("kubeadm ends", KUBEADM_LIMIT, |cluster| {
         run_manifest(cluster, index).map_err(|error| error.to_string())?;
         process::exit_text(&mut process)
     })?;
-    let text = fs::read(&log).during(log.display())?;
-    let text = String::from_utf8_lossy(&text[usize::try_from(begins)?.min(text.len())..]).into_owned();
     if status != "exit status: 0" {
-        let lines: Vec<&str> = text.lines().collect();
-        let last = lines[lines.len().saturating_sub(15)..].join("\n");
-        return fail(format!("kubeadm {}: {status}\n{last}", words.join(" ")));
+        return Err(process.failure(status));
     }
-    Ok(text)
+    Ok(process.log.current_run())
 }
 
 fn manifest(cluster: &Cluster, index: usize) -> PathBuf {
@@ -309,7 +296,8 @@ fn manifest(cluster: &Cluster, index: usize) -> PathBuf {
 fn run_manifest(cluster: &mut Cluster, index: usize) -> Outcome {
     let path = manifest(cluster, index);
     let etcd = &mut cluster.masters[index].etcd;
-    if etcd.process().is_ok() || !path.is_file() || fs::read_dir(&etcd.data_dir)?.next().is_some() {
+    if etcd.member.pid().is_some() || !path.is_file() || fs::read_dir(&etcd.member.data_dir)?.next().is_some()
+    {
         return Ok(());
     }
     let text = fs::read_to_string(&path)?;

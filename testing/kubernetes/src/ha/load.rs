@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use support::failure::{During, Outcome, fail};
 
+use crate::api_client::{Client, Identity, Next};
 use crate::ha::cluster::SOON;
 use crate::ha::gap::Gap;
-use crate::http::{Client, Identity, Next};
 use crate::wait;
 
 /// Each object is created once and updated twice.

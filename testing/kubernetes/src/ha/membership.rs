@@ -1,9 +1,8 @@
 //! Replaces a member, following the procedure of kubeadm and the Kubernetes documentation.
 
-use std::fs;
 use std::time::{Duration, Instant};
 
-use support::failure::{During, Outcome};
+use support::failure::Outcome;
 
 use crate::ha::cluster::{Cluster, MASTER_COUNT, SOON};
 use crate::ha::rolling::SNAPSHOT_FLAGS;
@@ -25,9 +24,7 @@ pub fn wipe(cluster: &mut Cluster, plan: &Plan) -> Outcome {
     let id = member_id(cluster, through, &peer_url)?;
     let load = cluster.start_load(&all)?;
     let since = Instant::now();
-    let etcd = &mut cluster.masters[victim].etcd;
-    etcd.kill()?;
-    fs::remove_dir_all(&etcd.data_dir).during(etcd.data_dir.display())?;
+    cluster.masters[victim].etcd.member.wipe()?;
     cluster.wait_writes(&load, &others)?;
     cluster.transcript.command(&format!("etcdctl member remove <{name}>"));
     cluster.masters[through].etcd.ctl(&["member", "remove", &id], None)?.must("member remove")?;
@@ -78,9 +75,9 @@ fn add(cluster: &mut Cluster, plan: &Plan) -> Outcome {
 fn start_and_promote(cluster: &mut Cluster, new: usize, through: usize, id: &str) -> Outcome<Duration> {
     let all = cluster.initial_cluster();
     let etcd = &mut cluster.masters[new].etcd;
-    etcd.bootstrap.cluster = all;
-    etcd.bootstrap.joins = true;
-    etcd.extra_flags = SNAPSHOT_FLAGS.map(str::to_owned).to_vec();
+    etcd.member.initial_cluster = Some(all);
+    etcd.joins = true;
+    etcd.member.flags = SNAPSHOT_FLAGS.map(str::to_owned).to_vec();
     etcd.spawn()?;
     let started = Instant::now();
     cluster.wait("the learner is promoted", SOON, |cluster| {

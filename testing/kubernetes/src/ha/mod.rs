@@ -8,7 +8,7 @@ mod invariants;
 mod kubeadm;
 mod load;
 mod membership;
-pub mod network;
+mod network;
 mod outage;
 mod restore;
 mod rolling;
@@ -20,7 +20,7 @@ pub use crate::ha::gap::{Gap, side_by_side};
 
 use support::failure::Outcome;
 
-use crate::etcd::Programs;
+use crate::etcd::Builds;
 use crate::ha::cluster::{Cluster, MASTER_COUNT, NODE_COUNT, SOON, Storage};
 use crate::ha::fault::{Fault, Role};
 use crate::ha::rolling::Recently;
@@ -87,8 +87,8 @@ pub struct Run {
 }
 
 impl Run {
-    pub fn create(folder: &Path, kubernetes: &Path, programs: &Programs, plan: &Plan) -> Outcome<Run> {
-        Ok(Run { cluster: Cluster::create(folder, kubernetes, programs, plan.storage())? })
+    pub fn create(folder: &Path, kubernetes: &Path, builds: &Builds, plan: &Plan) -> Outcome<Run> {
+        Ok(Run { cluster: Cluster::create(folder, kubernetes, builds, plan.storage())? })
     }
 
     pub fn transcript(&mut self) -> &mut Transcript {
@@ -105,7 +105,7 @@ impl Run {
         if !restarts {
             // No rolling restart will add these flags, so set them from the start.
             for master in &mut cluster.masters {
-                master.etcd.extra_flags = rolling::SNAPSHOT_FLAGS.map(str::to_owned).to_vec();
+                master.etcd.member.flags = rolling::SNAPSHOT_FLAGS.map(str::to_owned).to_vec();
             }
         }
         start(cluster)?;

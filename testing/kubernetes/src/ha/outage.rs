@@ -15,7 +15,7 @@ pub fn all_killed(cluster: &mut Cluster, plan: &Plan) -> Outcome {
     let load = cluster.start_load(&all)?;
     let since = Instant::now();
     for master in &mut cluster.masters {
-        master.etcd.kill()?;
+        master.etcd.member.kill();
     }
     cluster.start_members()?;
     let ready = since.elapsed();
@@ -40,7 +40,7 @@ pub fn two_of_three(cluster: &mut Cluster, plan: &Plan) -> Outcome {
         .must("create the witness")?;
     let load = cluster.start_load(&all)?;
     for index in &lost {
-        cluster.masters[*index].etcd.kill()?;
+        cluster.masters[*index].etcd.member.kill();
     }
     let dead = Instant::now();
     cluster.hold(plan.hold)?;

@@ -34,7 +34,7 @@ pub fn from_snapshot(cluster: &mut Cluster, plan: &Plan) -> Outcome {
     let path = format!("/api/v1/namespaces/{}/configmaps", written.namespace);
     let since = Instant::now();
     for master in &mut cluster.masters {
-        master.etcd.kill()?;
+        master.etcd.member.kill();
     }
     restore(cluster, &file)?;
     cluster.start_members()?;
@@ -61,7 +61,7 @@ pub fn from_snapshot(cluster: &mut Cluster, plan: &Plan) -> Outcome {
 }
 
 fn snapshot_revision(cluster: &Cluster, file: &str) -> Outcome<i64> {
-    let mut command = Command::new(&cluster.masters[0].etcd.programs.etcdutl);
+    let mut command = Command::new(&cluster.masters[0].etcd.member.programs.etcdutl);
     command.args(["snapshot", "status", file, "-w", "json"]);
     let answer = run(&mut command, None, RESTORE_LIMIT)?.must("snapshot status")?;
     let answer: Value = serde_json::from_slice(&answer)?;
@@ -75,17 +75,17 @@ fn restore(cluster: &mut Cluster, file: &str) -> Outcome {
         .command(&format!("etcdutl snapshot restore snapshot.db --bump-revision={BUMP} --mark-compacted …"));
     for master in &mut cluster.masters {
         let etcd = &mut master.etcd;
-        etcd.bootstrap.cluster.clone_from(&all);
-        etcd.bootstrap.joins = false;
-        etcd.data_dir = master.folder.join("etcd-restored");
-        let mut command = Command::new(&etcd.programs.etcdutl);
+        etcd.member.initial_cluster = Some(all.clone());
+        etcd.joins = false;
+        etcd.member.data_dir = master.folder.join("etcd-restored");
+        let mut command = Command::new(&etcd.member.programs.etcdutl);
         command.args(["snapshot", "restore", file]);
         command.args([
             format!("--name={}", master.host.name),
             format!("--initial-cluster={all}"),
             "--initial-cluster-token=restored".to_owned(),
             format!("--initial-advertise-peer-urls={}", etcd.peer_url()),
-            format!("--data-dir={}", etcd.data_dir.display()),
+            format!("--data-dir={}", etcd.member.data_dir.display()),
             format!("--bump-revision={BUMP}"),
             "--mark-compacted".to_owned(),
         ]);

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use support::failure::Outcome;
+use support::namespaces::Unplug;
 
 use crate::ha::cluster::Cluster;
 use crate::ha::{Plan, invariants};
@@ -31,7 +32,7 @@ pub fn restart(cluster: &mut Cluster, plan: &Plan) -> Outcome {
     for index in &all {
         let etcd = &mut cluster.masters[*index].etcd;
         let status = etcd.stop()?;
-        etcd.extra_flags = SNAPSHOT_FLAGS.map(str::to_owned).to_vec();
+        etcd.member.flags = SNAPSHOT_FLAGS.map(str::to_owned).to_vec();
         etcd.start()?;
         let name = cluster.name(*index).to_owned();
         cluster.transcript.remark(&format!("{name} ended with {status}"));
@@ -46,15 +47,15 @@ pub fn restart(cluster: &mut Cluster, plan: &Plan) -> Outcome {
 pub fn exchange(cluster: &mut Cluster, plan: &Plan) -> Outcome {
     cluster.transcript.step("Each member in turn switches to Go's etcd and then back, keeping its data");
     let all = cluster.all();
-    let own = cluster.masters[0].etcd.programs.etcd.clone();
-    let go = cluster.masters[0].etcd.programs.reference_etcd.clone();
+    let own = cluster.masters[0].etcd.member.programs.etcd.clone();
+    let go = cluster.masters[0].etcd.reference.etcd.clone();
     let load = cluster.start_load(&all)?;
     let since = Instant::now();
     for (program, whose) in [(go, "Go's"), (own, "the original binary")] {
         for index in &all {
             let etcd = &mut cluster.masters[*index].etcd;
             etcd.stop()?;
-            etcd.programs.etcd.clone_from(&program);
+            etcd.member.programs.etcd.clone_from(&program);
             etcd.start()?;
             cluster.wait_writes(&load, &all)?;
             let name = cluster.name(*index).to_owned();
@@ -77,13 +78,13 @@ pub fn catch_up_by_snapshot(cluster: &mut Cluster, plan: &Plan, recently: Recent
     let load = cluster.start_load(&all)?;
     let before = received(cluster)?;
     let since = Instant::now();
-    cluster.network.cut(&cluster.masters[victim].host)?;
+    cluster.masters[victim].machine.unplug(Unplug::Port)?;
     let least = if recently == Recently::Sent { LOG_KEPT } else { plan.hold };
     cluster.hold(least)?;
     write_much(cluster, others[0])?;
     cluster.wait_writes(&load, &others)?;
     cluster.transcript.remark(&format!("cut off for {:.1} s", since.elapsed().as_secs_f64()));
-    cluster.network.heal(&cluster.masters[victim].host)?;
+    cluster.masters[victim].machine.plug()?;
     cluster.wait_writes(&load, &all)?;
     let snapshots = received(cluster)? - before;
     cluster.transcript.remark(&format!("{snapshots} snapshots received"));

@@ -6,12 +6,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
 use serde_json::{Value, json};
 use support::failure::{Failure, Outcome};
 
+use crate::api_client::{Identity, Next};
 use crate::bench::{Bench, SOON};
-use crate::http::{Identity, Next};
 use crate::wait;
 
 pub fn conflict(bench: &mut Bench) -> Outcome {
@@ -44,7 +43,7 @@ pub fn conflict(bench: &mut Bench) -> Outcome {
 pub fn paused(bench: &mut Bench) -> Outcome {
     bench.transcript.step("etcd is paused: writes and consistent reads fail");
     bench.transcript.command("kill -STOP $(pidof etcd)");
-    bench.etcd.process()?.signal(Signal::STOP)?;
+    bench.etcd.member.freeze()?;
     let limit = "--request-timeout=4s";
     let create = ["-n", "shop", "create", "configmap", "late", limit];
     let get = ["-n", "shop", "get", "configmap", "contested", limit];
@@ -61,7 +60,7 @@ pub fn paused(bench: &mut Bench) -> Outcome {
     let cached = "/api/v1/namespaces/shop/configmaps/contested?resourceVersion=0";
     let from_cache = bench.control_plane()?.admin().get(cached)?.status;
     bench.transcript.command("kill -CONT $(pidof etcd)");
-    bench.etcd.process()?.signal(Signal::CONT)?;
+    bench.etcd.member.thaw()?;
     for (what, ran) in [("create", &create), ("get", &get), ("list", &list)] {
         bench.transcript.check(&format!("kubectl {what} fails while etcd is paused"), !ran.success);
         bench.transcript.remark(&ran.stderr);
@@ -153,7 +152,7 @@ fn kill_rounds(bench: &mut Bench, rounds: usize, acknowledged: &Acknowledged) ->
         wait::until("leases are readable", SOON, || {
             Ok(bench.control_plane()?.admin().get(SCHEDULER_LEASE)?.must("get a lease")?)
         })?;
-        bench.etcd.kill()?;
+        bench.etcd.member.kill();
         let started = Instant::now();
         bench.etcd.start()?;
         let ready = started.elapsed();

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use support::failure::Outcome;
 
+use crate::api_client::Identity;
 use crate::bench::{Bench, SOON};
-use crate::http::Identity;
 use crate::wait;
 
 const OBJECTS: &str = "/api/v1/namespaces/storm/secrets";
@@ -48,7 +48,7 @@ fn kill_now_and_then(bench: &mut Bench, end: Instant, written: &AtomicUsize) -> 
             if Instant::now() >= next { Ok(()) } else { Err(String::new()) }
         })?;
         bench.control_plane_mut()?.still_running().map_err(support::failure::Failure)?;
-        bench.etcd.kill()?;
+        bench.etcd.member.kill();
         bench.etcd.start()?;
         let before = written.load(Ordering::Relaxed);
         wait::until("writes go on", SOON, || {

@@ -71,7 +71,7 @@ pub fn encryption(bench: &mut Bench) -> Outcome {
     bench.transcript.step("A secret is encrypted at rest");
     let shown = bench.show("-n shop get secret till -o 'go-template={{.data.password | base64decode}}'")?;
     bench.transcript.output("");
-    let folder = bench.etcd.data_dir.clone();
+    let folder = bench.etcd.member.data_dir.clone();
     let check = |text: &[u8]| folder_contains(&folder, text);
     // As a control, the same search must find unencrypted text.
     bench.transcript.check("a config's text lies in the data directory", check(b"blue")?);
