@@ -10,16 +10,14 @@ pub const COMMAND: Command = Command {
 };
 
 fn fuzz(arguments: &[String]) -> Result<(), Failure> {
-    if arguments.is_empty() {
-        // The runner is outside the workspace, so `cargo test --workspace` does not reach its tests.
-        shell::run("test the runner", &mut runner("test"))?;
-    }
-    shell::run("fuzz", runner("run").arg("--").args(arguments))
-}
-
-fn runner(action: &str) -> std::process::Command {
-    let mut command =
-        cargo(&[action, "--quiet", "--manifest-path", "testing/fuzz/Cargo.toml", "--bin", "fuzz"]);
-    command.args(["--no-default-features", "--target-dir"]).arg(shell::target());
-    command
+    // Our crates are optimised, to try more inputs. The libraries are those that were built for the tests.
+    let profile = ["--config=profile.dev.opt-level=1", r#"--config=profile.dev.package."*".opt-level=0"#];
+    shell::run(
+        "build fuzz",
+        cargo(&["build", "--quiet", "--locked", "--workspace", "--bin=fuzz"]).args(profile),
+    )?;
+    shell::run(
+        "fuzz",
+        shell::command(&shell::target().join("debug/fuzz").to_string_lossy(), &[]).args(arguments),
+    )
 }

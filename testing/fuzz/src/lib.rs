@@ -16,7 +16,6 @@ mod settings;
 pub use mutate::Mutator;
 
 pub struct Target {
-    /// Also the name of its file in `fuzz_targets`.
     pub name: &'static str,
     pub run: fn(&[u8]),
     pub seeds: fn() -> Vec<Vec<u8>>,
@@ -43,12 +42,3 @@ pub const TARGETS: &[Target] = &[
     Target { name: "etcdctl_words", run: settings::words, seeds: settings::word_seeds },
     Target { name: "etcdctl_value", run: etcdctl::commands::fuzzing::value, seeds: settings::value_seeds },
 ];
-
-/// Runs the named target on one input. Called by the files in `fuzz_targets`.
-///
-/// # Panics
-/// If the target does not exist or panics.
-pub fn run(name: &str, data: &[u8]) {
-    let target = TARGETS.iter().find(|target| target.name == name);
-    (target.expect("every file of fuzz_targets has its target").run)(data);
-}

@@ -4,7 +4,6 @@
 //! - `fuzz --target T FILE` replays one input.
 //! - `fuzz --write-seeds DIR` writes the valid inputs as a corpus for other runners.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -52,7 +51,6 @@ fn run() -> Result<usize, String> {
             other => file = Some(PathBuf::from(other)),
         }
     }
-    check_files()?;
     let targets: Vec<&Target> =
         TARGETS.iter().filter(|target| only.as_deref().is_none_or(|only| only == target.name)).collect();
     if targets.is_empty() {
@@ -113,22 +111,6 @@ fn fuzz(target: &Target, seed: u64, share: Duration) -> Result<bool, String> {
     }
     println!("{}: {inputs} inputs of seed {seed} survived", target.name);
     Ok(true)
-}
-
-/// Checks that the files in `fuzz_targets` match [`TARGETS`].
-fn check_files() -> Result<(), String> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz_targets");
-    let entries = std::fs::read_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-    let stem = |path: PathBuf| path.file_stem().map(|stem| stem.to_string_lossy().into_owned());
-    let files: BTreeSet<String> = entries.flatten().filter_map(|entry| stem(entry.path())).collect();
-    let names: BTreeSet<String> = TARGETS.iter().map(|target| target.name.to_owned()).collect();
-    if files == names {
-        return Ok(());
-    }
-    Err(format!(
-        "fuzz_targets and TARGETS differ: {:?}",
-        files.symmetric_difference(&names).collect::<Vec<_>>()
-    ))
 }
 
 /// Writes the seeds to `DIR/TARGET/seed-N`, the corpus layout of `cargo fuzz`.

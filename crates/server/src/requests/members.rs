@@ -226,7 +226,7 @@ impl Server {
             .to_raft
             .send(RaftInput::AskMatched { id, reply })
             .map_err(|_| Error::Stopped)?;
-        // `None` means that this member no longer leads, or that raft does not know the learner yet.
+        // Raft answers `None` if this member no longer leads, or if raft does not know the learner yet.
         let matched = matched.await.map_err(|_| Error::Stopped)?.ok_or(Error::LearnerNotReady)?;
         let has_caught_up = matched.follower.0 as f64 >= matched.leader.0 as f64 * READY_SHARE;
         // Compat: progress is checked before the role, so that a voter that never started is reported as out of sync.

@@ -1,4 +1,4 @@
-//! Plain results that pass between the layers.
+//! The results that stages and requests return to their callers, such as a hash or a status.
 
 use std::time::Duration;
 
