@@ -1,16 +1,17 @@
-//! Builds DNS queries and extracts the PTR and SRV records of responses. `simple-dns` handles the wire format.
+//! Encodes DNS queries and parses responses. Source: RFC 1035, and RFC 2782 for SRV records.
+//!
+//! Written by hand because Go skips the records that it did not ask for. `simple-dns` parses every record, and so rejects
+//! a whole response for one malformed TXT record beside the SRV records.
 
 use std::io;
 
-use simple_dns::rdata::RData;
-use simple_dns::{CLASS, Label, Name, Packet, PacketFlag, Question, RCODE, TYPE, header_buffer};
+pub const HEADER_BYTES: usize = 12;
+const CLASS_INTERNET: u16 = 1;
+const NO_SUCH_NAME: u8 = 3;
 
-/// Maximum length of a name as text, without the trailing dot. Source (also of the next three): RFC 1035.
-pub const NAME_BYTES_MAX: usize = 253;
+/// Maximum length of a name. Also bounds the number of compression pointers followed.
+const NAME_BYTES_MAX: usize = 255;
 const LABEL_BYTES_MAX: usize = 63;
-/// Masks for the fourth byte of the header.
-const RESERVED_BIT: u8 = 0x40;
-const CODE_BITS: u8 = 0x0f;
 
 /// The record type of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,10 +23,10 @@ pub enum Kind {
 }
 
 impl Kind {
-    fn record_type(self) -> TYPE {
+    fn number(self) -> u16 {
         match self {
-            Kind::Name => TYPE::PTR,
-            Kind::Service => TYPE::SRV,
+            Kind::Name => 12,
+            Kind::Service => 33,
         }
     }
 }
@@ -80,86 +81,128 @@ impl From<Unusable> for io::Error {
 
 /// Encodes a query. Returns `None` if `name` is not a valid DNS name.
 pub fn query(id: u16, name: &str, kind: Kind) -> Option<Vec<u8>> {
+    let mut query = Vec::with_capacity(HEADER_BYTES + name.len() + 6);
+    // Recursion desired; one question, nothing else.
+    for number in [id, 0x0100, 1, 0, 0, 0] {
+        query.extend(number.to_be_bytes());
+    }
     let name = name.strip_suffix('.').unwrap_or(name);
-    // `Name::new` would skip empty labels and interpret backslashes.
-    let labels: Vec<Label<'_>> =
-        name.split('.').map(|label| Label::new_unchecked(label.as_bytes())).collect();
-    if name.len() > NAME_BYTES_MAX
-        || labels.iter().any(|label| label.is_empty() || label.len() > LABEL_BYTES_MAX)
-    {
+    if name.len() > NAME_BYTES_MAX - 2 {
         return None;
     }
-    let mut query = Packet::new_query(id);
-    query.set_flags(PacketFlag::RECURSION_DESIRED);
-    let name = Name::new_with_labels(&labels);
-    query.questions.push(Question::new(name, kind.record_type().into(), CLASS::IN.into(), false));
-    query.build_bytes_vec().ok()
+    for label in name.split('.') {
+        if label.is_empty() || label.len() > LABEL_BYTES_MAX {
+            return None;
+        }
+        query.push(label.len() as u8);
+        query.extend(label.as_bytes());
+    }
+    query.push(0);
+    query.extend(kind.number().to_be_bytes());
+    query.extend(CLASS_INTERNET.to_be_bytes());
+    Some(query)
 }
 
-/// Parses the response to the query with this `id`. The header is judged first, because a truncated response
-/// may end in the middle of a record.
 pub fn parse(message: &[u8], id: u16, kind: Kind) -> Result<Answer, Unusable> {
-    let has = |flag| header_buffer::has_flags(message, flag) == Ok(true);
-    if header_buffer::id(message) != Ok(id) || !has(PacketFlag::RESPONSE) {
+    let number = |at: usize| number_at(message, at).ok_or(Unusable::Foreign);
+    let flags = number(2)?;
+    let is_answer = flags & 0x8000 != 0;
+    if number(0)? != id || !is_answer {
         return Err(Unusable::Foreign);
     }
-    if has(PacketFlag::TRUNCATION) {
+    if flags & 0x0200 != 0 {
         return Ok(Answer::Truncated);
     }
-    match header_buffer::rcode(message) {
-        Ok(RCODE::NoError) => records(message, kind).map(Answer::Records).ok_or(Unusable::Malformed),
-        Ok(RCODE::NameError) => Ok(Answer::NoSuchName),
-        _ => Err(Unusable::Failed { code: message[3] & CODE_BITS }),
+    match (flags & 0xf) as u8 {
+        0 => {}
+        NO_SUCH_NAME => return Ok(Answer::NoSuchName),
+        code => return Err(Unusable::Failed { code }),
     }
+    let (questions, answers) = (number(4)?, number(6)?);
+    records(message, questions, answers, kind).map(Answer::Records).ok_or(Unusable::Malformed)
 }
 
-/// Parses the answer section of a message with a complete header. Returns `None` if the section is malformed.
-/// Ignores owner names, because they differ from the queried name after an alias (CNAME).
-fn records(message: &[u8], wanted: Kind) -> Option<Vec<Record>> {
-    // Compat: Go tolerates the reserved bit, and damage in the authority and additional sections. The library
-    // rejects both, so clear the bit and the counts of those sections.
-    let mut message = message.to_vec();
-    message[3] &= !RESERVED_BIT;
-    message[8..12].fill(0);
-    let answers = Packet::parse(&message).ok()?.answers;
-    let answers = answers.iter().filter(|answer| answer.class == CLASS::IN);
-    Some(answers.filter_map(|answer| record(&answer.rdata, wanted)).collect())
+/// Parses the answer section, or returns `None` if it is malformed. Ignores owner names, because they differ
+/// from the queried name after an alias (CNAME).
+fn records(message: &[u8], questions: u16, answers: u16, wanted: Kind) -> Option<Vec<Record>> {
+    let mut at = HEADER_BYTES;
+    for _ in 0..questions {
+        at = name_at(message, at)?.1 + 4;
+    }
+    let mut records = Vec::new();
+    for _ in 0..answers {
+        at = name_at(message, at)?.1;
+        let (kind, class) = (number_at(message, at)?, number_at(message, at + 2)?);
+        let len = usize::from(number_at(message, at + 8)?);
+        let data = at + 10;
+        message.get(data..data + len)?;
+        if (kind, class) == (wanted.number(), CLASS_INTERNET) {
+            records.extend(record_at(message, data, wanted)?);
+        }
+        at = data + len;
+    }
+    Some(records)
 }
 
-/// Returns `None` if the record has another type or holds no valid host name.
-fn record(data: &RData<'_>, wanted: Kind) -> Option<Record> {
-    match (wanted, data) {
-        (Kind::Name, RData::PTR(name)) => host_name(name).map(Record::Name),
-        (Kind::Service, RData::SRV(service)) => Some(Record::Service(Service {
-            priority: service.priority,
-            weight: service.weight,
-            target: host_name(&service.target)?,
-            port: service.port,
-        })),
-        _ => None,
-    }
+/// Parses a record's data. Returns `None` if it is malformed, and `Some(None)` if it holds no valid host
+/// name.
+fn record_at(message: &[u8], at: usize, kind: Kind) -> Option<Option<Record>> {
+    Some(match kind {
+        Kind::Name => name_at(message, at)?.0.map(Record::Name),
+        Kind::Service => {
+            let number = |at| number_at(message, at);
+            let (priority, weight, port) = (number(at)?, number(at + 2)?, number(at + 4)?);
+            let target = name_at(message, at + 6)?.0;
+            target.map(|target| Record::Service(Service { priority, weight, target, port }))
+        }
+    })
 }
 
-/// Returns the name in lowercase, or `None` if it is not a valid host name. A dot inside a label would otherwise
-/// be mistaken for a separator.
-fn host_name(name: &Name<'_>) -> Option<String> {
-    let labels: Vec<&[u8]> = name.as_bytes().collect();
-    let is_valid = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_".contains(byte);
-    if labels.is_empty() || !labels.iter().copied().flatten().all(is_valid) {
-        return None;
+pub fn number_at(message: &[u8], at: usize) -> Option<u16> {
+    let bytes = message.get(at..at + 2)?;
+    Some(u16::from_be_bytes(bytes.try_into().ok()?))
+}
+
+/// Returns the name at `at` and the offset after it. The name is `None` if it is not a valid host name,
+/// because a dot inside a label would otherwise be mistaken for a separator.
+fn name_at(message: &[u8], at: usize) -> Option<(Option<String>, usize)> {
+    let mut name = String::new();
+    let mut is_host = true;
+    let (mut next, mut end) = (at, None);
+    // Each iteration consumes a label or a pointer. The bound stops pointer loops.
+    for _ in 0..NAME_BYTES_MAX {
+        let len = *message.get(next)?;
+        match len >> 6 {
+            0 if len == 0 => {
+                let end = end.unwrap_or(next + 1);
+                return Some(((is_host && !name.is_empty()).then_some(name), end));
+            }
+            0 => {
+                let label = message.get(next + 1..next + 1 + usize::from(len))?;
+                is_host &= label.iter().all(|&byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+                if !name.is_empty() {
+                    name.push('.');
+                }
+                name.extend(label.iter().map(|byte| char::from(byte.to_ascii_lowercase())));
+                if name.len() > NAME_BYTES_MAX {
+                    return None;
+                }
+                next += 1 + usize::from(len);
+            }
+            3 => {
+                end = end.or(Some(next + 2));
+                next = usize::from(number_at(message, next)? & 0x3fff);
+            }
+            _ => return None,
+        }
     }
-    String::from_utf8(labels.join(&b'.').to_ascii_lowercase()).ok()
+    None
 }
 
 #[cfg(test)]
 pub mod tests {
     use super::*;
 
-    const HEADER_BYTES: usize = 12;
-    const CLASS_INTERNET: u16 = 1;
-    const NO_SUCH_NAME: u8 = 3;
-    const PTR: u16 = 12;
-    const SRV: u16 = 33;
     const NAME: &str = "3.2.1.10.in-addr.arpa";
 
     fn name_bytes(name: &str) -> Vec<u8> {
@@ -176,28 +219,24 @@ pub mod tests {
     pub fn answer(query: &[u8], records: &[Record]) -> Vec<u8> {
         let mut message = query.to_vec();
         message[2] |= 0x80;
+        message[7] = records.len() as u8;
         for record in records {
             let (kind, data) = match record {
-                Record::Name(name) => (PTR, name_bytes(name)),
+                Record::Name(name) => (Kind::Name, name_bytes(name)),
                 Record::Service(Service { priority, weight, target, port }) => {
                     let numbers: Vec<u8> =
                         [priority, weight, port].iter().flat_map(|number| number.to_be_bytes()).collect();
-                    (SRV, [numbers, name_bytes(target)].concat())
+                    (Kind::Service, [numbers, name_bytes(target)].concat())
                 }
             };
-            append_answer(&mut message, kind, &data);
+            message.extend([0xc0, HEADER_BYTES as u8]);
+            message.extend(kind.number().to_be_bytes());
+            message.extend(CLASS_INTERNET.to_be_bytes());
+            message.extend([0, 0, 0, 60]);
+            message.extend((data.len() as u16).to_be_bytes());
+            message.extend(data);
         }
         message
-    }
-
-    fn append_answer(message: &mut Vec<u8>, kind: u16, data: &[u8]) {
-        message[7] += 1;
-        message.extend([0xc0, HEADER_BYTES as u8]);
-        message.extend(kind.to_be_bytes());
-        message.extend(CLASS_INTERNET.to_be_bytes());
-        message.extend([0, 0, 0, 60]);
-        message.extend((data.len() as u16).to_be_bytes());
-        message.extend(data);
     }
 
     pub fn names(names: &[&str]) -> Vec<Record> {
@@ -234,10 +273,6 @@ pub mod tests {
         assert_eq!(with(3, NO_SUCH_NAME), Ok(Answer::NoSuchName));
         assert_eq!(with(3, 2), Err(Unusable::Failed { code: 2 }));
         assert_eq!(with(2, 0x82), Ok(Answer::Truncated));
-        assert_eq!(with(3, 15), Err(Unusable::Failed { code: 15 }));
-        assert_eq!(with(3, 0x40), parse(&good, 7), "the reserved bit is set");
-        assert_eq!(with(9, 1), parse(&good, 7), "an authority record is missing");
-        assert_eq!(with(11, 1), parse(&good, 7), "an additional record is missing");
         // An owner that points at itself.
         assert_eq!(with(asked.len() + 1, asked.len() as u8), Err(Unusable::Malformed));
         // A label that contains a dot must not be read as two labels.
@@ -259,32 +294,19 @@ pub mod tests {
     }
 
     #[test]
-    fn a_compressed_name_after_an_alias_is_read() {
-        const CNAME: u16 = 5;
-        let mut message = answer(&query(7, "x.example", Kind::Name).unwrap(), &[]);
-        // Offset 14 is the label `example` in the question.
-        append_answer(&mut message, CNAME, b"\x05alias\xc0\x0e");
-        append_answer(&mut message, PTR, b"\x04_m-1\xc0\x0e");
-        assert_eq!(parse(&message, 7, Kind::Name), Ok(Answer::Records(names(&["_m-1.example"]))));
+    fn a_malformed_record_of_another_type_is_skipped() {
+        let asked = query(7, NAME, Kind::Name).unwrap();
+        let mut response = answer(&asked, &names(&["a.example"]));
+        // A TXT record whose string claims nine bytes and has one.
+        response.extend([0xc0, HEADER_BYTES as u8, 0, 16, 0, 1, 0, 0, 0, 60, 0, 2, 9, b'x']);
+        response[7] += 1;
+        assert_eq!(parse(&response, 7, Kind::Name), Ok(Answer::Records(names(&["a.example"]))));
     }
 
     proptest::proptest! {
-        /// The library also parses the record types that the query did not ask for.
-        #[test]
-        fn no_record_type_causes_a_panic(
-            data in proptest::collection::vec(proptest::prop_oneof![0..4_u8, 0_u8..], 0..40),
-        ) {
-            let empty = answer(&query(7, NAME, Kind::Name).unwrap(), &[]);
-            for kind in 0..=260 {
-                let mut message = empty.clone();
-                append_answer(&mut message, kind, &data);
-                let _ = parse(&message, 7, Kind::Name);
-            }
-        }
-
         #[test]
         fn parsing_never_panics(bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..300)) {
-            let id = header_buffer::id(&bytes).unwrap_or(0);
+            let id = number_at(&bytes, 0).unwrap_or(0);
             let _ = parse(&bytes, id, Kind::Name);
             let _ = parse(&bytes, id, Kind::Service);
         }

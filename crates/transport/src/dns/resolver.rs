@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-use super::message::{Answer, Kind, NAME_BYTES_MAX, Record, Service, Unusable, parse, query};
+use super::message::{Answer, Kind, Record, Service, Unusable, parse, query};
 
 const RESOLVER_FILE: &str = "/etc/resolv.conf";
 const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
@@ -23,6 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const ROUNDS: usize = 2;
 const SERVERS_MAX: usize = 3;
 const NDOTS_MAX: usize = 15;
+const NAME_BYTES_MAX: usize = 253;
 
 const UDP_ANSWER_BYTES_MAX: usize = 4096;
 
