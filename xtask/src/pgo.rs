@@ -34,14 +34,17 @@ const NEVER_COLD: [&str; 4] = [
 /// Crates on the request path. Each is checked separately, because a change to a crate's build hash renames all its symbols.
 const CHECKED_CRATES: [&str; 5] = ["api", "server", "peer", "raft", "mvcc"];
 
-/// Records a profile and returns its path. The last profile is reused if the server has not changed since.
+/// Records a profile and returns its path. The last profile is reused unless the server or the recording has changed since.
 pub fn record() -> Result<PathBuf, Failure> {
     let tool = llvm_profdata()?;
     output(&mut command("fincore", &["--version"]))
         .map_err(|_| Failure("recording a profile needs fincore: install util-linux-extra".to_owned()))?;
     let folder = shell::target().join("pgo");
     let (etcd, profile) = (build_with_counters(&folder)?, folder.join("etcd.profdata"));
-    if shell::is_newer(&profile, &etcd) {
+    let recording = output(&mut command("git", &["ls-files", "xtask/src/pgo.rs", "testing/bench/src"]))
+        .unwrap_or_default();
+    let mut inputs = recording.lines().map(|file| shell::root().join(file)).chain([etcd.clone()]);
+    if inputs.all(|input| shell::is_newer(&profile, &input)) {
         return Ok(profile);
     }
     let raw = folder.join("raw");

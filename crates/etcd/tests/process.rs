@@ -1,4 +1,6 @@
 //! Tests the server process as supervisors and scripts see it: exit codes, messages, readiness and signals.
+//!
+//! These members use Unix sockets for clients and for readiness, so they are not those of `support::member`.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,4 +1,6 @@
 //! A start that fails on a key, or that is given a password, must not print it.
+//!
+//! No member comes up here, so the test runs the binary directly instead of using `support::member`.
 
 use std::process::Command;
 

@@ -114,7 +114,7 @@ fn find_in_log(member: &Member, text: &str) -> &'static str {
 
 /// Waits for the process to exit and describes its status.
 fn describe_exit(member: &mut Member) -> Result<String, String> {
-    let status = member.wait_for_exit()?;
+    let status = member.process()?.wait_for_exit(support::member::STOP_WAIT)?;
     Ok(match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit code {code}"),
         (None, Some(signal)) => format!("signal {signal}"),

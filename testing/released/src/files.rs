@@ -28,9 +28,9 @@ const WRITE: &str = r#"
 /// The header's ids and term differ after a restore or a restart.
 const READ: &str = r#"
     export ETCDCTL_USER=root:secret
-    for revision in 0 5 8; do etcdctl get / --prefix --rev=$revision -w fields | grep -v 'ID" :\|RaftTerm'; done
-    etcdctl get /last --rev=4 2>&1 | grep -o 'has been compacted' | uniq
-    etcdctl endpoint hashkv | cut -d, -f2-; etcdctl lease list; etcdctl user get reader --detail
+    for revision in 0 5 8; do etcdctl get / --prefix --rev=$revision -w fields > answer; grep -v 'ID" :\|RaftTerm' answer; done
+    etcdctl get /last --rev=4 2>&1 | grep -q 'has been compacted'
+    etcdctl endpoint hashkv; etcdctl lease list; etcdctl user get reader --detail
     ETCDCTL_USER=reader:secret etcdctl get /key/1
 "#;
 

@@ -1,6 +1,6 @@
 //! The commands and routes of `commands.txt` still print all that the release printed, and its metrics are still there.
 //!
-//! The new build may print more. The release's tools must also work with the new server, and the new tools with the
+//! The release's tools must also work with the new server, and the new tools with the
 //! release's server.
 
 use std::collections::BTreeSet;
@@ -89,13 +89,22 @@ fn run_command(member: &Member, line: &str) -> Outcome<Reply> {
     Ok(Reply { code: output.status.code(), text })
 }
 
-/// Returns whether `after` has the same exit code, and all words of `before` in the same order.
-fn is_kept(before: &Reply, after: &Reply, numbers_vary: bool) -> bool {
-    let is_separator = |c: char| !c.is_alphanumeric();
-    let is_compared = |word: &&str| !(word.is_empty() || numbers_vary && word.contains(char::is_numeric));
-    let mut rest = after.text.split(is_separator);
-    let mut words = before.text.split(is_separator).filter(is_compared);
-    before.code == after.code && words.all(|word| rest.any(|other| other == word))
+/// Returns whether both replies are equal. If `may_vary`, `after` needs only the words and punctuation of `before` that
+/// have no digits, in the same order.
+fn is_kept(before: &Reply, after: &Reply, may_vary: bool) -> bool {
+    let mut rest = tokens(&after.text);
+    let has_all_tokens = tokens(&before.text).all(|token| rest.any(|other| other == token));
+    before.code == after.code && if may_vary { has_all_tokens } else { before.text == after.text }
+}
+
+/// Splits text into words and the punctuation of JSON and lists. Leaves out words with digits.
+fn tokens(text: &str) -> impl Iterator<Item = &str> {
+    let pieces = text.split_inclusive(|c: char| !c.is_alphanumeric());
+    let pairs =
+        pieces.map(|piece| piece.split_at(piece.trim_end_matches(|c: char| !c.is_alphanumeric()).len()));
+    let words_and_marks =
+        pairs.flat_map(|(word, mark)| [word, if "{}[]\":,".contains(mark) { mark } else { "" }]);
+    words_and_marks.filter(|token| !token.is_empty() && !token.contains(char::is_numeric))
 }
 
 /// Reduces a line of `/metrics` to a metric's type, or to a series with the names of its labels. Most values of labels
@@ -117,13 +126,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn output_may_grow_but_not_change() {
+    fn only_marked_output_may_grow_and_none_may_shrink() {
         let reply = |code, text: &str| Reply { code: Some(code), text: text.to_owned() };
         let before = reply(0, r#"{"revision":5,"count":1}"#);
-        assert!(is_kept(&before, &reply(0, r#"{"revision":5,"more":true,"count":1}"#), false));
-        assert!(!is_kept(&before, &reply(1, &before.text), false));
-        assert!(!is_kept(&before, &reply(0, r#"{"revision":5}"#), true));
-        let other_number = reply(0, r#"{"revision":6,"count":1}"#);
-        assert!(!is_kept(&before, &other_number, false) && is_kept(&before, &other_number, true));
+        let grown = reply(0, r#"{"revision":6,"more":true,"count":1}"#);
+        assert!(is_kept(&before, &grown, true) && !is_kept(&before, &grown, false));
+        for after in [reply(1, &before.text), reply(0, r#"{"revision":5}"#), reply(0, "revision:5,count:1")] {
+            assert!(!is_kept(&before, &after, true), "{after:?}");
+        }
     }
 }

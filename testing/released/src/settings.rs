@@ -19,6 +19,9 @@ pub fn check(builds: &Builds, root: &Path) -> Outcome<String> {
     let (released, new) = (member(&builds.released)?, member(&builds.new)?);
     let help = run(&released, &["--help"], None)?;
     let flags: Vec<(&str, &str)> = help.lines().filter_map(flag_and_default).collect();
+    if reads_key(&new, "no-such-key")? {
+        return fail("a configuration file with an unknown key is refused");
+    }
     let (mut variables, mut keys) = (0, 0);
     for &(flag, default) in &flags {
         if reads_variable(&released, flag, default)? {

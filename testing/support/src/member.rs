@@ -22,6 +22,9 @@ pub const READY_MESSAGE: &str = "ready to serve client requests";
 /// Generous, because the machine may be busy. Only a failing test waits this long.
 pub const WAIT: Wait = Wait::up_to(Duration::from_secs(180)).every(Duration::from_millis(50));
 
+/// systemd kills a service that has not stopped after this time.
+pub const STOP_WAIT: Wait = Wait::up_to(Duration::from_secs(90));
+
 /// The only variables that programs inherit. The last one directs the profile of an instrumented build.
 const INHERITED: [&str; 4] = ["PATH", "TMPDIR", "RUST_BACKTRACE", "LLVM_PROFILE_FILE"];
 
@@ -246,7 +249,7 @@ impl Member {
     /// Sends SIGTERM and waits for the exit.
     pub fn terminate(&mut self) -> Outcome<ExitStatus> {
         self.process()?.signal(Signal::TERM)?;
-        let status = self.wait_for_exit()?;
+        let status = self.process()?.wait_for_exit(STOP_WAIT)?;
         self.process = None;
         Ok(status)
     }
