@@ -1,4 +1,4 @@
-//! The results that stages and requests return to their callers, such as a hash or a status.
+//! The results that stages and requests return to their callers, such as a hash of the keys.
 
 use std::time::Duration;
 

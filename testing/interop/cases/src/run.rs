@@ -89,7 +89,7 @@ impl Runner {
     pub fn run(&mut self, case: &Case) -> Outcome<Transcript> {
         let start = Instant::now();
         let raw = loop {
-            let raw = self.once(case).during(format!("{}", case.place))?;
+            let raw = self.once(case).during(&case.place)?;
             let again = case.retry.as_ref().is_some_and(|text| {
                 let output = [&raw.stdout[..], &raw.stderr].concat();
                 String::from_utf8_lossy(&output).contains(text) && start.elapsed() < PATIENCE

@@ -27,7 +27,7 @@ pub fn run(options: &Options) -> Outcome<Tally> {
         let mut pass = Pass::start(plan(ours, ours, &urls, folder.path())?, ours, 1, dead, folder)?;
         pass.runner.streams = streams;
         let transcripts = pass.run(steps)?;
-        snapshot = std::fs::read(folder.path().join(SNAPSHOT)).during(format!("{SNAPSHOT}"))?;
+        snapshot = std::fs::read(folder.path().join(SNAPSHOT)).during(SNAPSHOT)?;
         Ok(transcripts)
     })?;
     total += compare_streams(options, "etcdutl", &ours.etcdutl, |steps, streams, folder| {

@@ -36,7 +36,7 @@ pub fn check(options: &Options, origin: &str, fixture: &Fixture, urls: &[Urls]) 
             let what = if bumped { "restored and bumped" } else { "restored" };
             let title = format!("{origin}, {what} by {by}, at {at}");
             let restored = Restored { title, tool, servers, bumped };
-            restored.check(options, fixture, urls).during(format!("{}", restored.title))?;
+            restored.check(options, fixture, urls).during(restored.title.to_string())?;
         }
     }
     for (title, words, tool, servers) in [
