@@ -53,13 +53,7 @@ fn main() -> ExitCode {
     } else {
         Plan::parse(&arguments).and_then(|plan| measure(&plan))
     };
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(Failure(text)) => {
-            eprintln!("bench: {text}");
-            ExitCode::FAILURE
-        }
-    }
+    support::program::exit_code("bench", outcome)
 }
 
 fn source_root() -> PathBuf {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::operation::{Answer, Call, Event, Outcome};
 
 /// The kind of falsification. A run has at most one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Lie {
     /// Linearizable reads are sent as serializable reads.
     StaleReads,
@@ -16,13 +16,6 @@ pub enum Lie {
     /// One watch event is duplicated.
     RepeatEvent,
 }
-
-pub const LIES: [(&str, Lie); 4] = [
-    ("stale-reads", Lie::StaleReads),
-    ("lose-put", Lie::LosePut),
-    ("drop-event", Lie::DropEvent),
-    ("repeat-event", Lie::RepeatEvent),
-];
 
 /// Sequence number of the put or watch response that is falsified.
 const VICTIM: u64 = 400;

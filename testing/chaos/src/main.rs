@@ -47,6 +47,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::{Parser, ValueEnum};
 use support::failure::{During, Outcome, fail};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
@@ -57,34 +58,27 @@ use crate::data::Data;
 use crate::episode::{Course, Plan};
 use crate::history::Record;
 use crate::lease_bound::Promise;
-use crate::liar::LIES;
 use crate::options::{Episode, KINDS, Links, Options, Quota};
 
 /// Time limit for an episode's remaining tasks to end.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(10);
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let outcome = match arguments.split_first() {
-        Some((first, rest)) if first == sandbox::INSIDE => inside(rest).map(|()| ExitCode::SUCCESS),
-        _ => outside(&arguments),
+    let options = Options::parse_from(std::env::args().filter(|argument| argument != sandbox::INSIDE));
+    let outcome = match std::env::args().nth(1) {
+        Some(first) if first == sandbox::INSIDE => inside(options).map(|()| ExitCode::SUCCESS),
+        _ => outside(options),
     };
-    outcome.unwrap_or_else(|error| {
-        eprintln!("chaos: {error}");
-        ExitCode::FAILURE
-    })
+    outcome.unwrap_or_else(|error| support::program::exit_code("chaos", Err(error)))
 }
 
-fn outside(arguments: &[String]) -> Outcome<ExitCode> {
-    let options = Options::parse(arguments)?;
+fn outside(options: Options) -> Outcome<ExitCode> {
     if let Some(path) = &options.check {
-        return check_again(path, options.promise);
+        return check_again(path, options.promise());
     }
-    let mut arguments = arguments.to_vec();
-    if !arguments.iter().any(|argument| argument == "--seed") {
-        // Pass the seed on, so that the inner program uses the same one.
-        arguments.extend(["--seed".to_owned(), options.seed.to_string()]);
-    }
+    // Pass the seed on, so that the inner program uses the same one.
+    let seed = ["--seed".to_owned(), options.resolve()?.seed.to_string()];
+    let arguments: Vec<String> = std::env::args().skip(1).chain(seed).collect();
     sandbox::enter(&arguments)
 }
 
@@ -99,9 +93,9 @@ fn check_again(path: &Path, promise: Promise) -> Outcome<ExitCode> {
 }
 
 /// Runs all episodes in sequence, inside the sandbox.
-fn inside(arguments: &[String]) -> Outcome {
+fn inside(options: Options) -> Outcome {
     let stop = sandbox::stop_signal();
-    let options = Options::parse(arguments)?;
+    let options = options.resolve()?;
     fs::create_dir_all(&options.out).during(options.out.display())?;
     let out = fs::canonicalize(&options.out).during(options.out.display())?;
     let slots = options.clusters.iter().map(Vec::len).max().unwrap_or(0);
@@ -159,7 +153,7 @@ fn run_episode(
     let records = runtime.block_on(episode::run(plan, stop.clone()));
     // Dropping the tasks that own the member processes kills them.
     runtime.shutdown_timeout(SHUTDOWN_LIMIT);
-    let found = records.and_then(|records| check_and_report(&records, &folder, options.promise, gaps));
+    let found = records.and_then(|records| check_and_report(&records, &folder, options.promise(), gaps));
     if !matches!(found, Ok(0)) {
         println!("  history and logs: {}\n  to repeat: {repeat}", folder.display());
         println!("  to check again: chaos --check {}", folder.join("history.jsonl").display());
@@ -192,7 +186,7 @@ fn repeat_command(options: &Options, episode: &Episode) -> String {
         "chaos --seed {} --minutes {:.2} --members {members} --links {links} {}",
         episode.seed,
         episode.time.as_secs_f64() / 60.0,
-        options.programs,
+        options.kinds.words(),
     );
     if !options.roll.is_empty() {
         let names: Vec<&str> = options.roll.iter().map(|program| program.name.as_str()).collect();
@@ -204,14 +198,14 @@ fn repeat_command(options: &Options, episode: &Episode) -> String {
     if options.on_disk {
         words += " --on-disk";
     }
-    if matches!(options.promise, lease_bound::Promise::Always) {
+    if options.strict_leases {
         words += " --strict-leases";
     }
     if options.with_tls {
         words += " --tls";
     }
-    if let Some((name, _)) = LIES.iter().find(|(_, lie)| Some(*lie) == options.lie) {
-        words += &format!(" --lie {name}");
+    if let Some(lie) = options.lie.and_then(|lie| lie.to_possible_value()) {
+        words += &format!(" --lie {}", lie.get_name());
     }
     for flag in &options.flags {
         words += &format!(" --flag {flag}");

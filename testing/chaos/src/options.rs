@@ -1,38 +1,14 @@
 //! Command line options.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use clap::{Args, Parser, ValueEnum};
 use support::failure::{During, Outcome, fail};
 
 use crate::cluster::Program;
 use crate::lease_bound::Promise;
-use crate::liar::{LIES, Lie};
-
-pub const USAGE: &str = "\
-chaos [options]
-  --minutes N       total duration of all clusters (default: 3)
-  --seed S          seed of faults and requests, incremented for each cluster (default: random)
-  --members SPEC    cluster size (3) or member kinds (go,ours,go); repeatable (default: 3 and 5)
-  --etcd PATH       binary for all members; if repeated, assigned to the members in turn
-  --go PATH         binary for the kind `go`
-  --go-3.6 PATH     binary for the kind `go-3.6`, the previous release
-  --ours PATH       binary for the kind `ours`
-  --released PATH   binary for the kind `released`, an older Kelson
-  --roll KINDS      instead of faults, switch the members one by one through these kinds
-                    (go-3.6,ours,go-3.6), keeping their data; --members must be sizes
-  --links KIND      direct, or proxied to allow slow links (default: alternating)
-  --quota SIZE      default, or small to fill the store repeatedly; small needs Kelson on all
-                    members (default: small in one of three clusters of the kind `ours`)
-  --tls             TLS and client certificates on every port
-  --flag FLAG       one more flag for every member, such as --pre-vote=false; repeatable
-  --on-disk         keep data on disk instead of tmpfs; slower, so fewer requests
-  --strict-leases   report early lease expiry even after a leader change, where etcd allows it
-  --out DIR         folder for histories, logs and data (default: target/chaos)
-  --lie NAME        falsify responses to test the checkers: stale-reads, lose-put, drop-event,
-                    repeat-event
-  --check FILE      only check a saved history";
+use crate::liar::Lie;
 
 /// The kinds of member. The flag `--KIND PATH` names the binary of each.
 pub const KINDS: [&str; 4] = ["go", Program::GO_3_6, "ours", "released"];
@@ -40,37 +16,70 @@ pub const KINDS: [&str; 4] = ["go", Program::GO_3_6, "ours", "released"];
 /// Approximate duration of one episode.
 const EPISODE: Duration = Duration::from_secs(100);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Links {
     Direct,
     Proxied,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Quota {
     Default,
     Small,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Parser)]
+#[command(args_override_self = true)]
 pub struct Options {
+    /// Total duration of all clusters
+    #[arg(long = "minutes", value_name = "MINUTES", default_value = "3", value_parser = minutes)]
     pub time: Duration,
+    /// Seed of faults and requests, incremented for each cluster; the default is random
+    #[arg(long, default_value_t = seed_from_clock())]
     pub seed: u64,
-    /// For each cluster configuration, the program of each slot.
-    pub clusters: Vec<Vec<Program>>,
+    /// Cluster size (3) or member kinds (go,ours,go); repeatable (default: 3 and 5)
+    #[arg(long)]
+    members: Vec<String>,
+    #[command(flatten)]
+    pub kinds: Kinds,
+    /// Instead of faults, switch the members one by one through these kinds (go-3.6,ours,go-3.6), keeping their
+    /// data; --members must be sizes
+    #[arg(long = "roll")]
+    roll_kinds: Option<String>,
+    /// Proxied links can be slowed (default: alternating)
+    #[arg(long)]
     pub links: Option<Links>,
+    /// A small quota fills the store repeatedly, and needs Kelson on all members (default: small in one of three
+    /// clusters of the kind `ours`)
+    #[arg(long)]
     pub quota: Option<Quota>,
+    /// TLS and client certificates on every port
+    #[arg(long = "tls")]
     pub with_tls: bool,
+    /// Keep data on disk instead of tmpfs; slower, so fewer requests
+    #[arg(long)]
     pub on_disk: bool,
-    pub promise: Promise,
+    /// Report early lease expiry even after a leader change, where etcd allows it
+    #[arg(long)]
+    pub strict_leases: bool,
+    /// One more flag for every member, such as --pre-vote=false; repeatable
+    #[arg(long = "flag", allow_hyphen_values = true)]
     pub flags: Vec<String>,
+    /// Folder for histories, logs and data
+    #[arg(long, default_value = "target/chaos")]
     pub out: PathBuf,
+    /// Falsify responses to test the checkers
+    #[arg(long)]
     pub lie: Option<Lie>,
-    /// The sequence of programs for `--roll`. If empty, the run injects faults instead.
-    pub roll: Vec<Program>,
+    /// Only check this saved history
+    #[arg(long)]
     pub check: Option<PathBuf>,
-    /// The flags that locate the programs, printed in the command that reproduces a run.
-    pub programs: String,
+    /// For each cluster configuration, the program of each slot.
+    #[arg(skip)]
+    pub clusters: Vec<Vec<Program>>,
+    /// The sequence of programs for `--roll`. If empty, the run injects faults instead.
+    #[arg(skip)]
+    pub roll: Vec<Program>,
 }
 
 /// The parameters of one cluster's run.
@@ -85,81 +94,34 @@ pub struct Episode {
 }
 
 impl Options {
-    pub fn parse(arguments: &[String]) -> Outcome<Options> {
-        let mut options = Options {
-            time: Duration::from_secs(180),
-            seed: seed_from_clock(),
-            clusters: Vec::new(),
-            links: None,
-            quota: None,
-            with_tls: false,
-            on_disk: false,
-            promise: Promise::WithinOneTerm,
-            flags: Vec::new(),
-            out: PathBuf::from("target/chaos"),
-            lie: None,
-            roll: Vec::new(),
-            check: None,
-            programs: String::new(),
-        };
-        let (mut members, mut kinds) = (Vec::new(), Kinds::default());
-        let mut roll = None;
-        let mut arguments = arguments.iter();
-        while let Some(flag) = arguments.next() {
-            let mut value = || match arguments.next() {
-                Some(value) => Ok(value.clone()),
-                None => fail(format!("{flag} needs a value\n{USAGE}")),
-            };
-            match flag.as_str() {
-                "--minutes" => options.time = minutes(&value()?)?,
-                "--seed" => options.seed = value()?.parse().during("--seed")?,
-                "--members" => members.push(value()?),
-                "--etcd" => kinds.etcds.push(value()?.into()),
-                "--roll" => roll = Some(value()?),
-                "--links" => options.links = Some(links(&value()?)?),
-                "--quota" => options.quota = Some(quota(&value()?)?),
-                "--tls" => options.with_tls = true,
-                "--strict-leases" => options.promise = Promise::Always,
-                "--on-disk" => options.on_disk = true,
-                "--flag" => options.flags.push(value()?),
-                "--out" => options.out = value()?.into(),
-                "--lie" => options.lie = Some(lie(&value()?)?),
-                "--check" => options.check = Some(value()?.into()),
-                "--help" => return fail(USAGE),
-                _ => match KINDS.into_iter().find(|kind| flag.strip_prefix("--") == Some(kind)) {
-                    Some(kind) => drop(kinds.paths.insert(kind, value()?.into())),
-                    None => return fail(format!("unknown option {flag:?}\n{USAGE}")),
-                },
-            }
-        }
-        if options.check.is_some() {
-            return Ok(options);
-        }
-        if members.is_empty() {
-            members = match kinds.etcds.len() {
+    /// Fills in `clusters` and `roll` from the parsed flags.
+    pub fn resolve(mut self) -> Outcome<Options> {
+        if self.members.is_empty() {
+            self.members = match self.kinds.etcds.len() {
                 0 | 1 => vec!["3".to_owned(), "5".to_owned()],
                 count => vec![count.to_string()],
             };
         }
-        if let Some(roll) = roll {
-            options.roll = roll.split(',').map(|kind| kinds.kind(kind)).collect::<Outcome<_>>()?;
-            if options.roll.len() < 2 {
+        if let Some(roll) = &self.roll_kinds {
+            self.roll = roll.split(',').map(|kind| self.kinds.kind(kind)).collect::<Outcome<_>>()?;
+            if self.roll.len() < 2 {
                 return fail(format!("--roll {roll}: at least two kinds are required"));
             }
         }
-        options.clusters = members
-            .iter()
-            .map(|spec| match options.roll.first() {
-                Some(first) => size(spec).map(|size| vec![first.clone(); size + 1]),
-                None => kinds.cluster(spec),
-            })
-            .collect::<Outcome<_>>()?;
-        let has_go = options.clusters.iter().flatten().any(Program::is_go);
-        if options.quota == Some(Quota::Small) && (has_go || !options.roll.is_empty()) {
+        let cluster = |spec: &String| match self.roll.first() {
+            Some(first) => size(spec).map(|size| vec![first.clone(); size + 1]),
+            None => self.kinds.cluster(spec),
+        };
+        self.clusters = self.members.iter().map(cluster).collect::<Outcome<_>>()?;
+        let has_go = self.clusters.iter().flatten().any(Program::is_go);
+        if self.quota == Some(Quota::Small) && (has_go || !self.roll.is_empty()) {
             return fail("--quota small excludes --roll and Go members, which never disarm their alarms");
         }
-        options.programs = kinds.words();
-        Ok(options)
+        Ok(self)
+    }
+
+    pub fn promise(&self) -> Promise {
+        if self.strict_leases { Promise::Always } else { Promise::WithinOneTerm }
     }
 
     /// Divides the time into episodes, at least one per cluster configuration.
@@ -203,11 +165,24 @@ impl Options {
     }
 }
 
-/// The binaries that the command line names.
-#[derive(Default)]
-struct Kinds {
+// The binaries that the command line names. A doc comment would become the program's help text.
+#[derive(Args)]
+pub struct Kinds {
+    /// Binary for all members; if repeated, assigned to the members in turn
+    #[arg(long = "etcd")]
     etcds: Vec<PathBuf>,
-    paths: BTreeMap<&'static str, PathBuf>,
+    /// Binary for the kind `go`
+    #[arg(long)]
+    go: Option<PathBuf>,
+    /// Binary for the kind `go-3.6`, the previous release
+    #[arg(long = "go-3.6")]
+    go_3_6: Option<PathBuf>,
+    /// Binary for the kind `ours`
+    #[arg(long)]
+    ours: Option<PathBuf>,
+    /// Binary for the kind `released`, an older Kelson
+    #[arg(long)]
+    released: Option<PathBuf>,
 }
 
 impl Kinds {
@@ -225,10 +200,10 @@ impl Kinds {
     }
 
     fn any(&self, index: usize) -> Outcome<Program> {
-        match (&self.etcds[..], self.paths.get("ours"), self.paths.get("go")) {
+        match (&self.etcds[..], &self.ours, &self.go) {
             ([], Some(ours), _) => program("ours", ours),
             ([], None, Some(go)) => program("go", go),
-            ([], None, None) => fail(format!("no etcd to try: --etcd, --go or --ours\n{USAGE}")),
+            ([], None, None) => fail("no etcd to try: --etcd, --go or --ours"),
             (etcds, _, _) => {
                 let path = &etcds[index % etcds.len()];
                 program(&path.display().to_string(), path)
@@ -240,17 +215,22 @@ impl Kinds {
         if !KINDS.contains(&kind) {
             return fail(format!("{kind:?}: the kinds of member are {}", KINDS.join(", ")));
         }
-        match self.paths.get(kind) {
-            Some(path) => program(kind, path),
+        match self.paths().find(|(name, _)| *name == kind) {
+            Some((_, path)) => program(kind, path),
             None => fail(format!("{kind}: --{kind} PATH is required")),
         }
     }
 
-    fn words(&self) -> String {
-        let mut words: Vec<String> =
-            self.etcds.iter().map(|path| format!("--etcd {}", path.display())).collect();
-        words.extend(self.paths.iter().map(|(kind, path)| format!("--{kind} {}", path.display())));
-        words.join(" ")
+    /// Returns each kind that has a binary, with its path.
+    fn paths(&self) -> impl Iterator<Item = (&'static str, &PathBuf)> {
+        let paths = [&self.go, &self.go_3_6, &self.ours, &self.released];
+        KINDS.into_iter().zip(paths).filter_map(|(kind, path)| Some((kind, path.as_ref()?)))
+    }
+
+    /// Returns the flags that locate the programs, for the command that reproduces a run.
+    pub fn words(&self) -> String {
+        let flags = self.etcds.iter().map(|path| ("etcd", path)).chain(self.paths());
+        flags.map(|(flag, path)| format!("--{flag} {}", path.display())).collect::<Vec<_>>().join(" ")
     }
 }
 
@@ -271,33 +251,10 @@ fn program(name: &str, path: &Path) -> Outcome<Program> {
     Ok(Program { name: name.to_owned(), path, uses_libc: !is_go })
 }
 
-fn minutes(text: &str) -> Outcome<Duration> {
+fn minutes(text: &str) -> Result<Duration, &'static str> {
     match text.parse::<f64>() {
         Ok(minutes) if minutes > 0.0 && minutes < 1e6 => Ok(Duration::from_secs_f64(minutes * 60.0)),
-        _ => fail(format!("--minutes {text}: not a length of time")),
-    }
-}
-
-fn links(text: &str) -> Outcome<Links> {
-    match text {
-        "direct" => Ok(Links::Direct),
-        "proxied" => Ok(Links::Proxied),
-        _ => fail(format!("--links {text}: direct or proxied")),
-    }
-}
-
-fn quota(text: &str) -> Outcome<Quota> {
-    match text {
-        "default" => Ok(Quota::Default),
-        "small" => Ok(Quota::Small),
-        _ => fail(format!("--quota {text}: default or small")),
-    }
-}
-
-fn lie(text: &str) -> Outcome<Lie> {
-    match LIES.iter().find(|(name, _)| *name == text) {
-        Some((_, lie)) => Ok(*lie),
-        None => fail(format!("--lie {text}: unknown\n{USAGE}")),
+        _ => Err("not a length of time"),
     }
 }
 
@@ -311,8 +268,7 @@ mod tests {
     use super::*;
 
     fn parse(text: &str) -> Outcome<Options> {
-        let words: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
-        Options::parse(&words)
+        Options::try_parse_from(["chaos"].into_iter().chain(text.split_whitespace()))?.resolve()
     }
 
     #[test]
@@ -358,7 +314,7 @@ mod tests {
         let here = std::env::current_exe().unwrap().display().to_string();
         let rolling = parse(&format!("--released {here} --ours {here} --roll released,ours")).unwrap();
         assert_eq!(rolling.roll[0].name, "released");
-        assert_eq!(rolling.programs, format!("--ours {here} --released {here}"));
+        assert_eq!(rolling.kinds.words(), format!("--ours {here} --released {here}"));
     }
 
     #[test]

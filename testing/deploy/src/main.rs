@@ -27,6 +27,9 @@ mod way_back;
 
 use std::process::ExitCode;
 
+use clap::Parser;
+use support::program;
+
 use options::Options;
 use transcript::Transcript;
 
@@ -43,41 +46,18 @@ fn main() -> ExitCode {
         // These suites re-execute this program in new namespaces.
         Some((first, rest)) if first == static_pod::INSIDE => static_pod::inside(rest),
         Some((first, rest)) if first == image::INSIDE => image::inside(rest),
-        _ => Options::from_args(arguments.into_iter()).and_then(|options| run(&options)),
+        _ => run(&Options::parse()),
     };
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(text) => {
-            eprintln!("deploy: {text}");
-            ExitCode::FAILURE
-        }
-    }
+    program::exit_code("deploy", outcome)
 }
 
 fn run(options: &Options) -> Result<(), String> {
-    let mut failures = Vec::new();
-    for (suite, run) in SUITES {
-        if !options.suites.is_empty() && !options.suites.iter().any(|chosen| chosen == suite) {
-            continue;
-        }
-        println!("== {suite}");
-        match run(options) {
-            Ok(()) => println!("== {suite}: good"),
-            Err(text) => {
-                println!("== {suite}: FAILED: {text}");
-                failures.push(*suite);
-            }
-        }
-    }
-    match failures.is_empty() {
-        true => Ok(()),
-        false => Err(format!("failed: {}", failures.join(", "))),
-    }
+    Ok(program::run_suites(SUITES, &options.suites, |suite| suite(options).map(|()| "good"))?)
 }
 
 type Suite = fn(&Options) -> Result<(), String>;
 
-pub const SUITES: &[(&str, Suite)] = &[
+const SUITES: &[(&str, Suite)] = &[
     ("notify", notify::suite),
     ("systemd", systemd::run),
     ("packages", packages::run),

@@ -23,13 +23,15 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use clap::Parser;
 use support::failure::{During, Outcome, fail};
 use support::member::Programs;
 use support::namespaces;
+use support::program::exit_code;
 
 use crate::bench::Bench;
 use crate::etcd::Builds;
-use crate::options::{Options, Script, Subject, USAGE};
+use crate::options::{Options, Script, Subject};
 use crate::transcript::Transcript;
 
 /// The first argument of a program that is already in its own namespaces.
@@ -47,26 +49,19 @@ struct Record {
 }
 
 fn main() -> ExitCode {
-    let mut arguments = std::env::args().skip(1).peekable();
-    let inside = arguments.next_if(|first| first == INSIDE).is_some();
-    let done = Options::parse(arguments).and_then(|options| match options.script {
-        Script::HighAvailability { .. } if !inside => {
-            Err(namespaces::this_program()?.arg(INSIDE).args(std::env::args_os().skip(1)).exec().into())
-        }
+    let inside = std::env::args().nth(1).is_some_and(|first| first == INSIDE);
+    let options = Options::parse_from(std::env::args().filter(|argument| argument != INSIDE));
+    let done = match options.script() {
+        Script::HighAvailability { .. } if !inside => namespaces::this_program()
+            .and_then(|mut again| Err(again.arg(INSIDE).args(std::env::args_os().skip(1)).exec().into())),
         _ => both(&options),
-    });
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("kubernetes: {error}");
-            ExitCode::FAILURE
-        }
-    }
+    };
+    exit_code("kubernetes", done)
 }
 
 fn both(options: &Options) -> Outcome {
     wait::listen_for_interrupts()?;
-    let kubernetes = program(&options.peers, options.kubernetes)?;
+    let kubernetes = program(&options.peers, if options.next { "kubernetes-next" } else { "kubernetes" })?;
     let go = program(&options.peers, "etcd-3.7")?;
     let go = Programs {
         etcd: program(&go, "etcd")?,
@@ -75,17 +70,17 @@ fn both(options: &Options) -> Outcome {
     };
     let reference = Builds { tested: go.clone(), reference: go.clone() };
     let mut reference_record = None;
-    if options.on_reference {
+    if !options.alone {
         println!("on Go's etcd");
         let (record, done) = once(Subject::Go, options, &kubernetes, &reference, None)?;
         done?;
         reference_record = Some(record);
     }
-    if !options.on_ours {
+    if options.reference {
         return Ok(());
     }
     let (Some(etcd), Some(etcdctl)) = (&options.etcd, &options.etcdctl) else {
-        return fail(format!("--etcd and --etcdctl are required\n{USAGE}"));
+        return fail("--etcd and --etcdctl are required");
     };
     let etcdutl = options.etcdutl.as_ref().unwrap_or(&go.etcdutl);
     let tested = Programs {
@@ -103,7 +98,7 @@ fn both(options: &Options) -> Outcome {
         println!("{table}");
     }
     done?;
-    if let Script::FillStore { .. } = options.script {
+    if let Script::FillStore { .. } = options.script() {
         // The two programs are meant to differ here.
         return Ok(());
     }
@@ -136,7 +131,7 @@ fn once(
     let folder = fs::canonicalize(folder)?;
     println!("  transcript: {}", folder.join("transcript.txt").display());
     let mut record = Record::default();
-    let done = match options.script {
+    let done = match options.script() {
         Script::Single { kill_rounds, soak } => {
             let mut bench = Bench::create(&folder, kubernetes, builds)?;
             let done = steps::all(&mut bench, kill_rounds, soak);

@@ -3,30 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use support::failure::{During, Outcome, fail};
-
-pub const USAGE: &str = "\
-kubernetes [options]
-  --peers DIR      Go's etcd-3.7 and kubernetes programs            (.peers)
-  --next           use the next Kubernetes release (the peer kubernetes-next)
-  --etcd PATH      the etcd under test                              (required unless --reference)
-  --etcdctl PATH   its etcdctl                                      (required unless --reference)
-  --etcdutl PATH   the etcdutl that restores snapshots with --ha    (Go's)
-  --out DIR        folder for transcripts, logs and data            (target/kubernetes/run)
-  --reference      run on Go's etcd only
-  --alone          run on the etcd under test only
-one master:
-  --kills N        times that etcd is killed under writes           (10)
-  --soak MINUTES   more writes and kills, so that every cache gets checked (none; 8 is enough)
-a full store:
-  --fill-store     fill the store up to its quota, and then up to the alarm
-  --short          without the alarm, as run by CI
-three masters:
-  --ha             each member and each master fails in turn; needs network namespaces
-  --quick          fewer faults and rounds
-  --short          the minimal set, as run by CI
-  --part NAME      run only this part; repeatable: faults snapshots outages members programs
-                   restore kubeadm";
+use clap::{Parser, ValueEnum};
 
 /// The etcd on which a script runs.
 #[derive(Clone, Copy, PartialEq)]
@@ -44,7 +21,7 @@ pub enum Depth {
 }
 
 /// A part of the HA script that can run on its own.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 pub enum Part {
     /// One member or its machine fails and comes back.
     Faults,
@@ -62,25 +39,6 @@ pub enum Part {
     Kubeadm,
 }
 
-impl Part {
-    const ALL: [(&str, Part); 7] = [
-        ("faults", Part::Faults),
-        ("snapshots", Part::Snapshots),
-        ("outages", Part::Outages),
-        ("members", Part::Members),
-        ("programs", Part::Programs),
-        ("restore", Part::Restore),
-        ("kubeadm", Part::Kubeadm),
-    ];
-
-    fn named(name: &str) -> Outcome<Part> {
-        match Part::ALL.iter().find(|(known, _)| *known == name) {
-            Some((_, part)) => Ok(*part),
-            None => fail(format!("no part {name:?}\n{USAGE}")),
-        }
-    }
-}
-
 pub enum Script {
     /// One etcd, one control plane.
     Single { kill_rounds: usize, soak: Option<Duration> },
@@ -90,90 +48,73 @@ pub enum Script {
     HighAvailability { depth: Depth, parts: Vec<Part> },
 }
 
+#[derive(Parser)]
+#[command(args_override_self = true)]
 pub struct Options {
+    /// Folder with Go's etcd-3.7 and kubernetes programs
+    #[arg(long, default_value = ".peers")]
     pub peers: PathBuf,
-    /// The folder under `peers` that holds the Kubernetes programs.
-    pub kubernetes: &'static str,
+    /// Use the next Kubernetes release (the peer kubernetes-next)
+    #[arg(long)]
+    pub next: bool,
+    /// The etcd under test; required unless --reference
+    #[arg(long)]
     pub etcd: Option<PathBuf>,
+    /// Its etcdctl; required unless --reference
+    #[arg(long)]
     pub etcdctl: Option<PathBuf>,
+    /// The etcdutl that restores snapshots with --ha (default: Go's)
+    #[arg(long)]
     pub etcdutl: Option<PathBuf>,
+    /// Folder for transcripts, logs and data
+    #[arg(long, default_value = "target/kubernetes/run")]
     pub out: PathBuf,
-    pub on_reference: bool,
-    pub on_ours: bool,
-    pub script: Script,
+    /// Run on Go's etcd only
+    #[arg(long)]
+    pub reference: bool,
+    /// Run on the etcd under test only
+    #[arg(long)]
+    pub alone: bool,
+    /// Times that the etcd of one master is killed under writes
+    #[arg(long, default_value_t = 10, conflicts_with = "script")]
+    kills: usize,
+    /// Minutes of more writes and kills on one master, so that every cache gets checked; 8 is enough
+    #[arg(long, conflicts_with = "script")]
+    soak: Option<u64>,
+    /// Fill the store up to its quota, and then up to the alarm
+    #[arg(long, group = "script", conflicts_with_all = ["quick", "parts"])]
+    fill_store: bool,
+    /// Run three masters; each member and each master fails in turn. Needs network namespaces
+    #[arg(long, group = "script")]
+    ha: bool,
+    /// With --ha: fewer faults and rounds
+    #[arg(long, requires = "script", conflicts_with_all = ["kills", "soak"], overrides_with = "short")]
+    quick: bool,
+    /// As run by CI: the minimal set of --ha, or --fill-store without the alarm
+    #[arg(long, requires = "script", conflicts_with_all = ["kills", "soak"])]
+    short: bool,
+    /// With --ha: run only this part; repeatable
+    #[arg(long = "part", requires = "script", conflicts_with_all = ["kills", "soak"])]
+    parts: Vec<Part>,
 }
 
 impl Options {
-    pub fn parse(mut arguments: impl Iterator<Item = String>) -> Outcome<Options> {
-        let mut options = Options {
-            peers: PathBuf::from(".peers"),
-            kubernetes: "kubernetes",
-            etcd: None,
-            etcdctl: None,
-            etcdutl: None,
-            out: PathBuf::from("target/kubernetes/run"),
-            on_reference: true,
-            on_ours: true,
-            script: Script::Single { kill_rounds: 10, soak: None },
+    pub fn script(&self) -> Script {
+        let depth = match (self.short, self.quick) {
+            (true, _) => Depth::Short,
+            (_, true) => Depth::Quick,
+            _ => Depth::Full,
         };
-        let (mut kills, mut length, mut several, mut depth) = (None, None, false, None);
-        let (mut parts, mut fills) = (Vec::new(), false);
-        while let Some(flag) = arguments.next() {
-            let mut value = || match arguments.next() {
-                Some(value) => Ok(value),
-                None => fail(format!("{flag} needs a value\n{USAGE}")),
-            };
-            match flag.as_str() {
-                "--peers" => options.peers = value()?.into(),
-                "--next" => options.kubernetes = "kubernetes-next",
-                "--etcd" => options.etcd = Some(value()?.into()),
-                "--etcdctl" => options.etcdctl = Some(value()?.into()),
-                "--etcdutl" => options.etcdutl = Some(value()?.into()),
-                "--out" => options.out = value()?.into(),
-                "--kills" => kills = Some(value()?.parse().during("--kills")?),
-                "--soak" => {
-                    let minutes: u64 = value()?.parse().during("--soak")?;
-                    length = Some(Duration::from_secs(60 * minutes));
-                }
-                "--reference" => options.on_ours = false,
-                "--alone" => options.on_reference = false,
-                "--fill-store" => fills = true,
-                "--ha" => several = true,
-                "--quick" => depth = Some(Depth::Quick),
-                "--short" => depth = Some(Depth::Short),
-                "--part" => parts.push(Part::named(&value()?)?),
-                "--help" => return fail(USAGE),
-                _ => return fail(format!("unknown option {flag:?}\n{USAGE}")),
-            }
-        }
-        if fills {
-            if several
-                || kills.is_some()
-                || length.is_some()
-                || !parts.is_empty()
-                || depth == Some(Depth::Quick)
-            {
-                return fail(format!(
-                    "--fill-store excludes --ha, --quick, --part, --kills and --soak\n{USAGE}"
-                ));
-            }
-            return Ok(Options {
-                script: Script::FillStore { depth: depth.unwrap_or(Depth::Full) },
-                ..options
-            });
-        }
-        if several && (kills.is_some() || length.is_some()) {
-            return fail(format!("--kills and --soak are for one master, not for --ha\n{USAGE}"));
-        }
-        if !several && (depth.is_some() || !parts.is_empty()) {
-            return fail(format!("--quick, --short and --part go with --ha\n{USAGE}"));
-        }
-        options.script = if several {
-            Script::HighAvailability { depth: depth.unwrap_or(Depth::Full), parts }
+        if self.fill_store {
+            Script::FillStore { depth }
+        } else if self.ha {
+            Script::HighAvailability { depth, parts: self.parts.clone() }
         } else {
-            Script::Single { kill_rounds: kills.unwrap_or(10), soak: length }
-        };
-        Ok(options)
+            Script::Single {
+                kill_rounds: self.kills,
+                soak: self.soak.map(|minutes| Duration::from_secs(60 * minutes)),
+            }
+        }
     }
 }
 
@@ -181,19 +122,19 @@ impl Options {
 mod tests {
     use super::*;
 
-    fn parse(line: &str) -> Outcome<Options> {
-        Options::parse(line.split_whitespace().map(str::to_owned))
+    fn parse(line: &str) -> Result<Options, clap::Error> {
+        Options::try_parse_from(["kubernetes"].into_iter().chain(line.split_whitespace()))
     }
 
     #[test]
     fn options_of_the_other_script_are_refused() {
-        let script = parse("--ha --quick --part kubeadm").unwrap().script;
+        let script = parse("--ha --quick --part kubeadm").unwrap().script();
         let Script::HighAvailability { depth: Depth::Quick, parts } = script else {
             panic!("another script")
         };
         assert_eq!(parts, [Part::Kubeadm]);
         assert!(parse("--ha --part nothing").is_err());
-        assert!(matches!(parse("--kills 3").unwrap().script, Script::Single { kill_rounds: 3, .. }));
+        assert!(matches!(parse("--kills 3").unwrap().script(), Script::Single { kill_rounds: 3, .. }));
         assert!(parse("--ha --kills 3").is_err());
         assert!(parse("--fill-store --short").is_ok() && parse("--fill-store --ha").is_err());
         assert!(parse("--quick").is_err());

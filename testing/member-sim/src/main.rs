@@ -20,36 +20,22 @@ mod world;
 use std::process::ExitCode;
 use std::time::Instant;
 
+use clap::Parser;
 use tokio::runtime::Builder;
 
 use crate::world::{Plan, Report, World};
 
-const USAGE: &str = "member-sim [--seeds N] [--seed S] [--steps N] [--twice]";
-
+#[derive(Parser)]
+#[command(args_override_self = true)]
 struct Options {
+    #[arg(long, default_value_t = 20)]
     seeds: u64,
+    #[arg(long = "seed", default_value_t = 1)]
     first: u64,
+    #[arg(long, default_value_t = 100_000)]
     steps: usize,
+    #[arg(long)]
     twice: bool,
-}
-
-fn options(arguments: impl Iterator<Item = String>) -> Result<Options, String> {
-    let mut options = Options { seeds: 20, first: 1, steps: 100_000, twice: false };
-    let mut arguments = arguments;
-    while let Some(flag) = arguments.next() {
-        let mut number = || -> Result<u64, String> {
-            let value = arguments.next().ok_or_else(|| format!("{flag} needs a number\n{USAGE}"))?;
-            value.parse().map_err(|_| format!("{value:?} is not a number\n{USAGE}"))
-        };
-        match flag.as_str() {
-            "--seeds" => options.seeds = number()?,
-            "--seed" => options.first = number()?,
-            "--steps" => options.steps = number()? as usize,
-            "--twice" => options.twice = true,
-            _ => return Err(format!("unknown option {flag:?}\n{USAGE}")),
-        }
-    }
-    Ok(options)
 }
 
 /// Runs one seed on a new runtime with a paused clock, which the simulation advances.
@@ -60,13 +46,7 @@ fn run(plan: Plan) -> Result<Report, String> {
 }
 
 fn main() -> ExitCode {
-    let options = match options(std::env::args().skip(1)) {
-        Ok(options) => options,
-        Err(error) => {
-            eprintln!("{error}");
-            return ExitCode::from(2);
-        }
-    };
+    let options = Options::parse();
     // Exit on any panic. Otherwise tokio would catch a task's panic and the run would continue.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

@@ -1,8 +1,6 @@
 //! Causes outages on real clusters, reads the logs as an operator would, and follows their advice.
 //!
-//! Usage: `outages --ours DIR --etcd DIR [--out DIR] [scenario…]`. The scenarios run concurrently, at default
-//! timeouts. `--etcd` holds Go's programs, on which the scenarios that use `beside_etcd` run too.
-//! `--out` receives the last lines of the log of each outage.
+//! The scenarios run concurrently, at default timeouts.
 
 mod beside_etcd;
 mod callers;
@@ -21,15 +19,16 @@ mod space;
 mod starts;
 mod volume;
 
-use std::path::{Path, PathBuf};
+use std::path::{Path, PathBuf, absolute};
 use std::process::Command;
 use std::sync::Mutex;
 use std::time::Instant;
 use std::{fs, thread};
 
+use clap::Parser;
 use support::failure::{During, Outcome, fail};
 use support::member::Programs;
-use support::process;
+use support::{process, program};
 
 type Scenario = (&'static str, fn(&Site) -> Outcome);
 
@@ -60,28 +59,31 @@ pub struct Site {
     out: Option<PathBuf>,
 }
 
+#[derive(Parser)]
+#[command(args_override_self = true)]
+struct Options {
+    /// Folder with our programs
+    #[arg(long)]
+    ours: PathBuf,
+    /// Folder with Go's programs, on which the scenarios that use `beside_etcd` run too
+    #[arg(long)]
+    etcd: PathBuf,
+    /// Folder that receives the last lines of the log of each outage
+    #[arg(long)]
+    out: Option<PathBuf>,
+    /// The scenarios to run (default: all)
+    scenarios: Vec<String>,
+}
+
 fn main() -> Outcome {
-    let all = SCENARIOS.concat();
-    let (mut programs, mut etcd_programs, mut out, mut chosen) = (None, None, None, Vec::new());
-    let mut arguments = std::env::args().skip(1);
-    while let Some(argument) = arguments.next() {
-        let mut dir = || std::path::absolute(arguments.next().unwrap_or_default()).during(&argument);
-        match (argument.as_str(), all.iter().find(|(name, _)| *name == argument)) {
-            ("--ours", _) => programs = Some(Programs::in_folder(dir()?)),
-            ("--etcd", _) => etcd_programs = Some(Programs::in_folder(dir()?)),
-            ("--out", _) => out = Some(dir()?),
-            (_, Some(scenario)) => chosen.push(*scenario),
-            (_, None) => {
-                let names: Vec<&str> = all.iter().map(|(name, _)| *name).collect();
-                return fail(format!("no scenario {argument}; there are: {}", names.join(" ")));
-            }
-        }
-    }
-    let Some(programs) = programs else { return fail("--ours is missing") };
-    let Some(etcd_programs) = etcd_programs else { return fail("--etcd is missing") };
+    let options = Options::parse();
+    let chosen = program::select(&SCENARIOS.concat(), &options.scenarios)?;
+    let programs = Programs::in_folder(absolute(options.ours)?);
+    let etcd_programs = Programs::in_folder(absolute(options.etcd)?);
+    let out = options.out.map(absolute).transpose()?;
     let scratch = tempfile::tempdir()?;
     let fault_library = build_fault_library(scratch.path())?;
-    let queue = Mutex::new(if chosen.is_empty() { all } else { chosen }.into_iter().enumerate());
+    let queue = Mutex::new(chosen.into_iter().enumerate());
     let next = || queue.lock().expect("no thread panics with the lock").next();
     let fails = |(number, (name, scenario)): &(usize, Scenario)| {
         let (programs, etcd_programs) = (programs.clone(), etcd_programs.clone());

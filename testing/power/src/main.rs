@@ -12,11 +12,14 @@ mod ledger;
 mod life;
 mod load;
 
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use clap::Parser;
 use support::failure::Outcome;
+use support::program::exit_code;
 use support::random::Rng;
 
 use cluster::Cluster;
@@ -26,74 +29,38 @@ use load::Load;
 
 /// Starts per cluster. Each start verifies the writes of the previous one.
 const LIVES: u32 = 9;
-const HELP: &str = "\
-Cuts the power of real members on disks that lose unsynced data. Needs root and /dev/fuse.
 
-  --etcd PATH      the server to test
-  --members N      cluster size (default: 1)
-  --seed S         seed of the first cluster (default: the current time)
-  --seconds N      duration (default: 60)
-  --lies N         ignore N of 1000 syncs (default: 0); the run then fails unless it detects data loss
-  --out FOLDER     directory for logs and the disks of a failed cluster (default: target/power)
-";
-
+/// Cuts the power of real members on disks that lose unsynced data. Needs root and /dev/fuse.
+#[derive(Parser)]
+#[command(args_override_self = true)]
 struct Options {
+    /// The server to test
+    #[arg(long)]
     etcd: PathBuf,
-    members: usize,
+    /// Cluster size
+    #[arg(long, default_value = "1")]
+    members: NonZeroUsize,
+    /// Seed of the first cluster; the default is the current time
+    #[arg(long, default_value_t = UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs()))]
     seed: u64,
-    time: Duration,
+    #[arg(long, default_value_t = 60)]
+    seconds: u64,
+    /// Ignore this many of 1000 syncs; the run then fails unless it detects data loss
+    #[arg(long, default_value_t = 0)]
     lies: u64,
+    /// Directory for logs and the disks of a failed cluster
+    #[arg(long, default_value = "target/power")]
     out: PathBuf,
-}
-
-fn options() -> Result<Options, String> {
-    let mut options = Options {
-        etcd: PathBuf::new(),
-        members: 1,
-        seed: std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs()),
-        time: Duration::from_secs(60),
-        lies: 0,
-        out: PathBuf::from("target/power"),
-    };
-    let mut arguments = std::env::args().skip(1);
-    while let Some(name) = arguments.next() {
-        let value = arguments.next().ok_or(HELP)?;
-        let number = || value.parse::<u64>().map_err(|error| format!("{name} {value}: {error}"));
-        match name.as_str() {
-            "--etcd" => options.etcd = PathBuf::from(&value),
-            "--members" => options.members = number()?.max(1) as usize,
-            "--seed" => options.seed = number()?,
-            "--seconds" => options.time = Duration::from_secs(number()?),
-            "--lies" => options.lies = number()?,
-            "--out" => options.out = PathBuf::from(&value),
-            _ => return Err(HELP.to_owned()),
-        }
-    }
-    if options.etcd.as_os_str().is_empty() { Err(HELP.to_owned()) } else { Ok(options) }
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    if std::env::args().any(|argument| argument == "--help") {
-        print!("{HELP}");
-        return ExitCode::SUCCESS;
-    }
-    let outcome = match options() {
-        Ok(options) => run(&options).await,
-        Err(error) => Err(error),
-    };
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("power: {error}");
-            ExitCode::FAILURE
-        }
-    }
+    exit_code("power", run(&Options::parse()).await)
 }
 
 /// Tests one cluster after another until time is up or a check fails.
 async fn run(options: &Options) -> Result<(), String> {
-    let end = Instant::now() + options.time;
+    let end = Instant::now() + Duration::from_secs(options.seconds);
     let (mut seed, mut cuts, mut writes) = (options.seed, 0, 0);
     while Instant::now() < end {
         let folder = options.out.join(seed.to_string());
@@ -137,10 +104,10 @@ async fn try_cluster(
     };
     let value_max = rng.weighted(&[(6, 20), (2, 5_000), (1, 400_000)]);
     println!("seed {seed}: {behaviour:?}, values to {value_max} bytes");
-    let mut cluster = Cluster::new(&options.etcd, options.members, folder, behaviour, seed)?;
+    let mut cluster = Cluster::new(&options.etcd, options.members.get(), folder, behaviour, seed)?;
     let mut load = Load::new(Rng::new(rng.draw()), value_max);
     for nth in 0..LIVES {
-        let life = Life::draw(&mut rng, nth, options.members);
+        let life = Life::draw(&mut rng, nth, options.members.get());
         let before = load.calls();
         if let Err(found) = life.live(&mut cluster, &mut load).await {
             cluster.save_disks()?;

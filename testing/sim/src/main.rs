@@ -3,36 +3,35 @@
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use clap::Parser;
 use sim::world::{World, repeat_command};
 use sim::{Report, run};
+use support::program::exit_code;
 
 /// The running seed, which the panic hook prints when an assertion fails.
 static CURRENT_SEED: AtomicU64 = AtomicU64::new(0);
 
+#[derive(Parser)]
+#[command(args_override_self = true)]
 struct Options {
-    outages: bool,
-    only: String,
+    /// Measure the timed outages instead
+    #[arg(value_parser = ["outages"])]
+    mode: Option<String>,
+    /// Measure only the outages whose name contains this text
+    #[arg(long, requires = "mode")]
+    only: Option<String>,
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
+    #[arg(long, default_value_t = 10_000)]
     steps: u64,
+    #[arg(long = "seed", default_value_t = 0)]
     first_seed: u64,
 }
 
 fn main() -> ExitCode {
-    let options = match parse(std::env::args().skip(1)) {
-        Ok(options) => options,
-        Err(problem) => {
-            eprintln!("{problem}\nusage: sim [--seeds N] [--steps N] [--seed S]");
-            return ExitCode::from(2);
-        }
-    };
-    if options.outages {
-        return match sim::outages::print(options.seeds, &options.only) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(problem) => {
-                eprintln!("{problem}");
-                ExitCode::FAILURE
-            }
-        };
+    let options = Options::parse();
+    if options.mode.is_some() {
+        return exit_code("sim", sim::outages::print(options.seeds, &options.only.unwrap_or_default()));
     }
     let steps = options.steps;
     let default_hook = std::panic::take_hook();
@@ -55,28 +54,4 @@ fn main() -> ExitCode {
     }
     println!("{} seeds of {steps} steps: {total:?}", options.seeds);
     ExitCode::SUCCESS
-}
-
-fn parse(arguments: impl Iterator<Item = String>) -> Result<Options, String> {
-    let mut arguments = arguments.peekable();
-    let outages = arguments.next_if(|first| first == "outages").is_some();
-    let mut options = Options { outages, only: String::new(), seeds: 100, steps: 10_000, first_seed: 0 };
-    while let Some(name) = arguments.next() {
-        let value = arguments.next().ok_or_else(|| format!("{name} needs a value"))?;
-        if name == "--only" && outages {
-            options.only = value;
-            continue;
-        }
-        let value = value.parse().map_err(|_| format!("{name} {value}: not a number"))?;
-        match name.as_str() {
-            "--seeds" => options.seeds = value,
-            "--steps" => options.steps = value,
-            "--seed" => options.first_seed = value,
-            _ => return Err(format!("unknown option {name}")),
-        }
-    }
-    if options.seeds == 0 {
-        return Err("--seeds 0 would check nothing".to_owned());
-    }
-    Ok(options)
 }

@@ -16,5 +16,6 @@ pub mod needs;
 pub mod network;
 pub mod ports;
 pub mod process;
+pub mod program;
 pub mod random;
 pub mod wait;

@@ -1,13 +1,10 @@
 //! Runs the same invocations with etcd's own command line tools and with ours, and compares stdout, stderr and
 //! exit code.
 //!
-//!     interop-cases --peers DIR --ours DIR [--only TEXT] [etcdctl|etcdctl-cluster|etcdutl|terminal|shells…]
-//!
 //! | suite | cases | subject |
 //! |---|---|---|
 //! | etcdctl | `testing/interop/etcdctl` | etcdctl against one member |
-//! | etcdctl-cluster | `testing/interop/etcdctl-cluster` | etcdctl against three members; membership changes
-//! |
+//! | etcdctl-cluster | `testing/interop/etcdctl-cluster` | etcdctl against three members; membership changes |
 //! | etcdutl | `testing/interop/etcdutl` | etcdutl on the files of both servers; starts from its output |
 //! | terminal | `testing/interop/terminal` | every command of our tools on a pseudo-terminal, compared with its piped output |
 //! | shells | `src/shells` | our tools in real shells: completion in bash, zsh and fish, snapshots through pipes, and the hints after mistakes |
@@ -33,15 +30,26 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use case::Step;
-use support::failure::{During, Failure, OrFail, Outcome, fail};
+use clap::Parser;
+use clap::builder::{PathBufValueParser, TypedValueParser};
+use support::failure::{During, Failure, Outcome, fail};
 use support::member::Programs;
+use support::program;
 use transcript::Tally;
 
+#[derive(Parser)]
+#[command(args_override_self = true)]
 pub struct Options {
+    /// Folder with the programs of `cargo xtask peers`
+    #[arg(long = "peers", value_parser = PathBufValueParser::new().map(|peers| Programs::in_folder(peers.join("etcd-3.7"))))]
     pub theirs: Programs,
+    /// Folder with our programs
+    #[arg(long, value_parser = PathBufValueParser::new().map(Programs::in_folder))]
     pub ours: Programs,
-    /// Compare only the invocations that contain this text.
+    /// Compare only the invocations that contain this text
+    #[arg(long)]
     pub only: Option<String>,
+    /// The suites to run (default: all)
     suites: Vec<String>,
 }
 
@@ -62,55 +70,15 @@ const SUITES: [Suite; 5] = [
 ];
 
 fn main() -> ExitCode {
-    let options = match options() {
-        Ok(options) => options,
-        Err(error) => {
-            eprintln!("{error}");
-            return ExitCode::from(2);
-        }
-    };
-    if let Err(error) = end::allow_interrupts() {
-        eprintln!("handle SIGINT: {error}");
-        return ExitCode::FAILURE;
-    }
-    let mut failed = false;
-    for (name, run) in SUITES {
-        if !options.suites.is_empty() && !options.suites.iter().any(|suite| suite == name) {
-            continue;
-        }
-        match run(&options) {
-            Ok(Tally { compared, differing }) => {
-                failed |= differing > 0 || (compared == 0 && options.only.is_none());
-                println!("{name}: {compared} compared, {differing} differ");
-            }
-            Err(error) => {
-                failed = true;
-                println!("{name}: FAILED\n{error}");
-            }
-        }
-    }
-    if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    program::exit_code("interop-cases", run_suites(&Options::parse()))
 }
 
-fn options() -> Outcome<Options> {
-    let mut arguments = std::env::args().skip(1);
-    let (mut peers, mut ours, mut only, mut suites) = (None, None, None, Vec::new());
-    while let Some(argument) = arguments.next() {
-        let mut value = || arguments.next().or_fail(format!("{argument} needs a value"));
-        match argument.as_str() {
-            "--peers" => peers = Some(PathBuf::from(value()?)),
-            "--ours" => ours = Some(PathBuf::from(value()?)),
-            "--only" => only = Some(value()?),
-            name if SUITES.iter().any(|(suite, _)| *suite == name) => suites.push(argument),
-            unknown => return fail(format!("no suite {unknown:?}")),
-        }
-    }
-    let peers = peers.or_fail("--peers is needed")?;
-    Ok(Options {
-        theirs: Programs::in_folder(peers.join("etcd-3.7")),
-        ours: Programs::in_folder(ours.or_fail("--ours is needed")?),
-        only,
-        suites,
+fn run_suites(options: &Options) -> Outcome {
+    end::allow_interrupts().during("handle SIGINT")?;
+    program::run_suites(&SUITES, &options.suites, |suite| {
+        let Tally { compared, differing } = suite(options)?;
+        let summary = format!("{compared} compared, {differing} differ");
+        if differing > 0 || (compared == 0 && options.only.is_none()) { fail(summary) } else { Ok(summary) }
     })
 }
 

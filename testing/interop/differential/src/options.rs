@@ -2,55 +2,31 @@
 
 use std::path::PathBuf;
 
-#[derive(Clone)]
+use clap::Parser;
+
+#[derive(Clone, Parser)]
+#[command(args_override_self = true)]
 pub struct Options {
+    /// Folder with the programs of `cargo xtask peers`
+    #[arg(long)]
     pub peers: PathBuf,
+    /// Our `etcd`
+    #[arg(long)]
     pub ours: PathBuf,
+    #[arg(long, default_value_t = std::process::id().into())]
     pub seed: u64,
+    #[arg(long, default_value_t = 4000)]
     pub requests: usize,
+    #[arg(long, default_value_t = 20)]
     pub rounds: usize,
-    /// The suites to run; empty means all.
+    /// The suites to run (default: all)
     pub suites: Vec<String>,
     /// Sends the requests for our server through our `grpc-proxy`.
+    #[arg(skip)]
     pub by_proxy: bool,
 }
 
 impl Options {
-    pub fn from_args(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
-        let (mut peers, mut ours, mut seed, mut requests, mut rounds) = (None, None, None, None, None);
-        let mut suites = Vec::new();
-        while let Some(arg) = args.next() {
-            let slot = match arg.as_str() {
-                "--peers" => &mut peers,
-                "--ours" => &mut ours,
-                "--seed" => &mut seed,
-                "--requests" => &mut requests,
-                "--rounds" => &mut rounds,
-                option if option.starts_with('-') => return Err(format!("no option {option}")),
-                _ => {
-                    suites.push(arg);
-                    continue;
-                }
-            };
-            *slot = Some(args.next().ok_or_else(|| format!("{arg} needs a value"))?);
-        }
-        let number = |value: Option<String>, default: u64| match value {
-            Some(value) => value.parse::<u64>().map_err(|error| format!("{value:?}: {error}")),
-            None => Ok(default),
-        };
-        let count =
-            |value, default| usize::try_from(number(value, default)?).map_err(|error| error.to_string());
-        Ok(Options {
-            peers: peers.ok_or("--peers is needed")?.into(),
-            ours: ours.ok_or("--ours is needed")?.into(),
-            seed: number(seed, u64::from(std::process::id()))?,
-            requests: count(requests, 4000)?,
-            rounds: count(rounds, 20)?,
-            suites,
-            by_proxy: false,
-        })
-    }
-
     pub fn etcd(&self) -> PathBuf {
         self.peers.join("etcd-3.7").join("etcd")
     }

@@ -31,7 +31,9 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use clap::Parser;
 use raft::NodeId;
+use support::program::exit_code;
 
 use crate::command::Command;
 use crate::peer::Peer;
@@ -48,9 +50,15 @@ const HISTORY_LEN: usize = 12;
 /// Global, so that the panic hook can print it.
 static CURRENT_SEED: AtomicU64 = AtomicU64::new(0);
 
+#[derive(Parser)]
+#[command(args_override_self = true)]
 struct Options {
+    /// The program of the Go side
+    #[arg(long)]
     peer: PathBuf,
+    #[arg(long, default_value_t = 1_000_000)]
     steps: u64,
+    #[arg(long = "seed", default_value_t = 0)]
     first_seed: u64,
 }
 
@@ -64,13 +72,7 @@ struct Done {
 }
 
 fn main() -> ExitCode {
-    let options = match parse(std::env::args().skip(1)) {
-        Ok(options) => options,
-        Err(problem) => {
-            eprintln!("{problem}\nusage: lockstep --peer PROGRAM [--steps N] [--seed S]");
-            return ExitCode::from(2);
-        }
-    };
+    let options = Options::parse();
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         default_hook(info);
@@ -78,40 +80,14 @@ fn main() -> ExitCode {
     }));
     println!("seeds from {}, {STEPS_PER_SEED} steps each", options.first_seed);
     let started = Instant::now();
-    match run(&options) {
-        Ok(counts) => {
-            let seconds = started.elapsed().as_secs_f64();
-            println!("{} steps alike in {seconds:.1} s: {counts:?}", options.steps);
-            ExitCode::SUCCESS
-        }
-        Err(problem) => {
-            eprintln!("{problem}");
-            ExitCode::FAILURE
-        }
-    }
+    let outcome = run(&options).map(|counts| {
+        println!("{} steps alike in {:.1} s: {counts:?}", options.steps, started.elapsed().as_secs_f64());
+    });
+    exit_code("lockstep", outcome)
 }
 
 fn repeat(seed: u64) -> String {
     format!("repeat: cargo xtask lockstep --seed {seed} --steps {STEPS_PER_SEED}")
-}
-
-fn parse(arguments: impl Iterator<Item = String>) -> Result<Options, String> {
-    let mut options = Options { peer: PathBuf::new(), steps: 1_000_000, first_seed: 0 };
-    let mut arguments = arguments;
-    while let Some(name) = arguments.next() {
-        let value = arguments.next().ok_or_else(|| format!("{name} needs a value"))?;
-        let number = || value.parse().map_err(|_| format!("{name} {value}: not a number"));
-        match name.as_str() {
-            "--peer" => options.peer = PathBuf::from(value),
-            "--steps" => options.steps = number()?,
-            "--seed" => options.first_seed = number()?,
-            _ => return Err(format!("unknown option {name}")),
-        }
-    }
-    if options.peer.as_os_str().is_empty() {
-        return Err("--peer is missing".to_owned());
-    }
-    Ok(options)
 }
 
 fn run(options: &Options) -> Result<Counts, String> {

@@ -1,7 +1,5 @@
 //! Tests the peer protocol against etcd's own binaries.
 //!
-//!     interop-peer --peers DIR --ours ETCD [SUITE…]
-//!
 //! | suite | does |
 //! |---|---|
 //! | routes | sends the same requests to the peer ports of etcd 3.7 and of ours, and compares the answers |
@@ -28,8 +26,10 @@ mod users;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use support::failure::{OrFail, Outcome, fail};
+use clap::Parser;
+use support::failure::Outcome;
 use support::member::Programs;
+use support::program;
 
 /// The programs under test. All come with the etcdctl of etcd 3.7.
 pub struct Builds {
@@ -53,44 +53,25 @@ const SUITES: [Suite; 9] = [
     ("releases", releases::run),
 ];
 
-fn main() -> ExitCode {
-    let (builds, chosen) = match options() {
-        Ok(options) => options,
-        Err(error) => {
-            eprintln!("{error}");
-            return ExitCode::from(2);
-        }
-    };
-    let mut failed = false;
-    for (name, run) in SUITES {
-        if !chosen.is_empty() && !chosen.iter().any(|it| it == name) {
-            continue;
-        }
-        match run(&builds) {
-            Ok(summary) => println!("{name}: {summary}"),
-            Err(error) => {
-                failed = true;
-                println!("{name}: FAILED\n{error}");
-            }
-        }
-    }
-    if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+#[derive(Parser)]
+#[command(args_override_self = true)]
+struct Options {
+    /// Folder with the programs of `cargo xtask peers`
+    #[arg(long)]
+    peers: PathBuf,
+    /// Our `etcd`
+    #[arg(long)]
+    ours: PathBuf,
+    /// The suites to run (default: all)
+    suites: Vec<String>,
 }
 
-fn options() -> Outcome<(Builds, Vec<String>)> {
-    let mut arguments = std::env::args().skip(1);
-    let (mut peers, mut ours, mut chosen) = (None, None, Vec::new());
-    while let Some(argument) = arguments.next() {
-        let mut value = || arguments.next().or_fail(format!("{argument} needs a value"));
-        match argument.as_str() {
-            "--peers" => peers = Some(PathBuf::from(value()?)),
-            "--ours" => ours = Some(PathBuf::from(value()?)),
-            name if SUITES.iter().any(|(suite, _)| *suite == name) => chosen.push(argument),
-            unknown => return fail(format!("no suite {unknown:?}")),
-        }
-    }
-    let peers = peers.or_fail("--peers is needed")?;
-    let ours = std::path::absolute(ours.or_fail("--ours is needed")?)?;
+fn main() -> ExitCode {
+    program::exit_code("interop-peer", run(Options::parse()))
+}
+
+fn run(Options { peers, ours, suites }: Options) -> Outcome {
+    let ours = std::path::absolute(ours)?;
     let etcd_3_7 = Programs::in_folder(peers.join("etcd-3.7"));
     let build =
         |folder: PathBuf| Programs { etcdctl: etcd_3_7.etcdctl.clone(), ..Programs::in_folder(folder) };
@@ -100,5 +81,5 @@ fn options() -> Outcome<(Builds, Vec<String>)> {
         ours: Programs { etcd: ours.clone(), ..build(ours.with_file_name("")) },
         etcd_3_7,
     };
-    Ok((builds, chosen))
+    program::run_suites(&SUITES, &suites, |suite| suite(&builds))
 }

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use support::failure::{During, Outcome, fail};
 use support::member::Programs;
-use support::process;
+use support::{process, program};
 
 use cluster::Cluster;
 use scenarios::{Expected, SCENARIOS, Scenario};
@@ -36,13 +36,7 @@ impl Builds {
 }
 
 fn main() -> ExitCode {
-    match run_all() {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            println!("switch: {error}");
-            ExitCode::FAILURE
-        }
-    }
+    program::exit_code("switch", run_all())
 }
 
 fn run_all() -> Outcome {
