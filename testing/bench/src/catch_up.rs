@@ -4,7 +4,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use support::failure::Failure;
+use support::ensure;
+use support::failure::{Failure, Outcome};
 
 use crate::Plan;
 use crate::cluster::Cluster;
@@ -38,7 +39,7 @@ struct Measurements {
     ended: Option<Instant>,
 }
 
-pub fn run(plan: &Plan, homes: &[&Path]) -> Result<Run, Failure> {
+pub fn run(plan: &Plan, homes: &[&Path]) -> Outcome<Run> {
     let mut clusters = Cluster::start_all(plan, homes, "catch-up")?;
     let keys = plan.sized(KEYS);
     let mut puts = Vec::new();
@@ -69,12 +70,7 @@ fn summary(seen: &Measurements, rounds: u32) -> Figures {
     all
 }
 
-fn round(
-    cluster: &mut Cluster,
-    put: &mut Put,
-    seen: &mut Measurements,
-    slice_time: Duration,
-) -> Result<(), Failure> {
+fn round(cluster: &mut Cluster, put: &mut Put, seen: &mut Measurements, slice_time: Duration) -> Outcome {
     if let Some(ended) = seen.ended {
         std::thread::sleep(LOG_HOLD.saturating_sub(ended.elapsed()));
     }
@@ -100,12 +96,7 @@ fn round(
 }
 
 /// Sends puts until `late` has applied index `target`. Returns their measurements and the elapsed seconds.
-fn put_until_caught_up(
-    pool: &mut Pool,
-    put: &mut Put,
-    late: &Server,
-    target: u64,
-) -> Result<(Slice, f64), Failure> {
+fn put_until_caught_up(pool: &mut Pool, put: &mut Put, late: &Server, target: u64) -> Outcome<(Slice, f64)> {
     let has_caught_up = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let has_caught_up = &has_caught_up;
@@ -122,9 +113,7 @@ fn put_until_caught_up(
         });
         let slice = pool.run_while(CLIENTS, put, |_| !has_caught_up.load(Ordering::Relaxed));
         let seconds = watching.join().map_err(|_| Failure("the watching thread panicked".to_owned()))?;
-        if seconds >= PATIENCE {
-            return Err(Failure(format!("a member did not catch up within {PATIENCE:?}")));
-        }
+        ensure!(seconds < PATIENCE, "a member did not catch up within {PATIENCE:?}");
         Ok((slice?, seconds.as_secs_f64()))
     })
 }

@@ -4,12 +4,13 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use support::failure::Failure;
+use support::failure::Outcome;
+use support::wait::Wait;
 
 use crate::Plan;
 use crate::load::{Pool, Slice};
 use crate::mixture::{self, Mixture};
-use crate::rows::{Side, fill};
+use crate::rows::{Load, Side, fill};
 use crate::server::{LONG_ELECTION_TIMEOUT, Server};
 use crate::socket::Endpoint;
 use crate::work::{Get, Put, Update};
@@ -74,7 +75,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts one cluster per program. The data directories are spread round-robin over `homes`.
-    pub fn start_all(plan: &Plan, homes: &[&Path], row: &str) -> Result<Vec<Cluster>, Failure> {
+    pub fn start_all(plan: &Plan, homes: &[&Path], row: &str) -> Outcome<Vec<Cluster>> {
         let programs = plan.programs.iter().enumerate();
         programs
             .map(|(side, program)| {
@@ -94,9 +95,8 @@ impl Cluster {
     }
 
     /// Waits until a majority agrees on the leader, and returns its index in `members`.
-    pub fn leader(&self) -> Result<usize, Failure> {
-        let begun = Instant::now();
-        loop {
+    pub fn leader(&self) -> Outcome<usize> {
+        Wait::up_to(LEADER_PATIENCE).every(Duration::from_millis(50)).until("a leader", || {
             let statuses: Vec<_> = self.members.iter().map(|member| member.status().ok()).collect();
             let leads = |at: usize| {
                 let id =
@@ -104,17 +104,11 @@ impl Cluster {
                 let votes = statuses.iter().flatten().filter(|status| Some(status.leader) == id);
                 id.is_some() && votes.count() > self.members.len() / 2
             };
-            if let Some(leader) = (0..self.members.len()).find(|at| leads(*at)) {
-                return Ok(leader);
-            }
-            if begun.elapsed() > LEADER_PATIENCE {
-                return Err(Failure(format!("no leader within {LEADER_PATIENCE:?}")));
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
+            Ok((0..self.members.len()).find(|at| leads(*at)))
+        })
     }
 
-    fn endpoints(&self, targets: Targets) -> Result<Vec<Endpoint>, Failure> {
+    fn endpoints(&self, targets: Targets) -> Outcome<Vec<Endpoint>> {
         let leader = self.leader()?;
         let members = self.members.iter().enumerate();
         let chosen = members.filter(|(at, _)| match targets {
@@ -135,16 +129,9 @@ struct Clients {
     load: Load,
 }
 
-enum Load {
-    Put(Put),
-    Get(Get),
-    Update(Update),
-    Mixture(Mixture),
-}
-
 impl Clients {
     /// Connects to the target members. Reconnects if an election has changed them.
-    fn connect(&mut self, row: &ClusterRow, cluster: &Cluster) -> Result<(), Failure> {
+    fn connect(&mut self, row: &ClusterRow, cluster: &Cluster) -> Outcome {
         let endpoints = cluster.endpoints(row.targets)?;
         if endpoints == self.endpoints {
             return Ok(());
@@ -164,22 +151,17 @@ impl Clients {
         Ok(())
     }
 
-    fn run(&mut self, clients: usize, ops: u64) -> Result<Slice, Failure> {
+    fn run(&mut self, clients: usize, ops: u64) -> Outcome<Slice> {
         let ops = ops.div_ceil(self.pools.len() as u64);
         let mut slice = Slice::default();
         for pool in &mut self.pools {
-            slice.add(&match &mut self.load {
-                Load::Put(work) => pool.run(clients, ops, work),
-                Load::Get(work) => pool.run(clients, ops, work),
-                Load::Update(work) => pool.run(clients, ops, work),
-                Load::Mixture(work) => pool.run(clients, ops, work),
-            }?);
+            slice.add(&self.load.run(pool, clients, ops)?);
         }
         Ok(slice)
     }
 }
 
-pub fn run(row: &ClusterRow, plan: &Plan, homes: &[&Path]) -> Result<Vec<Side>, Failure> {
+pub fn run(row: &ClusterRow, plan: &Plan, homes: &[&Path]) -> Outcome<Vec<Side>> {
     let clusters = Cluster::start_all(plan, homes, row.name)?;
     let mut all = Vec::new();
     let ops = plan.sized(row.ops);

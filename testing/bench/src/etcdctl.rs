@@ -4,7 +4,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use support::failure::{Failure, fail};
+use support::ensure;
+use support::failure::Outcome;
 
 use crate::Plan;
 use crate::results::{CALL_CPU, Run, figures};
@@ -15,7 +16,7 @@ use crate::server::{Server, children_cpu_seconds};
 const CALLS: u64 = 50;
 const SLICES: u64 = 2;
 
-pub fn run(plan: &Plan, home: &Path) -> Result<Run, Failure> {
+pub fn run(plan: &Plan, home: &Path) -> Outcome<Run> {
     let servers = start_all(plan, home, &[])?;
     let calls = plan.sized(CALLS);
     let mut totals = vec![(0.0, 0.0); servers.len()];
@@ -37,14 +38,11 @@ pub fn run(plan: &Plan, home: &Path) -> Result<Run, Failure> {
         .collect())
 }
 
-fn call(etcd: &Path, server: &Server, arguments: &[&str], expected: &str) -> Result<(), Failure> {
+fn call(etcd: &Path, server: &Server, arguments: &[&str], expected: &str) -> Outcome {
     let mut command = Command::new(etcd.with_file_name("etcdctl"));
     command.env_clear().arg(format!("--endpoints={}", server.endpoint.url()));
     command.args(server.endpoint.tls.iter().flat_map(|pki| pki.credentials.etcdctl_flags())).args(arguments);
     let output = support::process::output(&mut command)?;
-    if output == expected {
-        Ok(())
-    } else {
-        fail(format!("etcdctl printed {output:?} instead of {expected:?}"))
-    }
+    ensure!(output == expected, "etcdctl printed {output:?} instead of {expected:?}");
+    Ok(())
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Instant;
 
-use support::failure::Failure;
+use support::failure::Outcome;
 
 use crate::Plan;
 use crate::http2::{Event, Keep};
@@ -19,7 +19,7 @@ const WRITER: usize = usize::MAX;
 /// Puts per slice.
 const PUTS: u64 = 40;
 
-pub fn run(plan: &Plan, home: &Path) -> Result<Vec<Side>, Failure> {
+pub fn run(plan: &Plan, home: &Path) -> Outcome<Vec<Side>> {
     let servers = start_all(plan, home, &[])?;
     let mut pools = Vec::new();
     for server in &servers {
@@ -43,7 +43,7 @@ pub fn run(plan: &Plan, home: &Path) -> Result<Vec<Side>, Failure> {
     }
 }
 
-fn open_watchers(pool: &mut Pool) -> Result<(), Failure> {
+fn open_watchers(pool: &mut Pool) -> Outcome {
     let request = watch_request(&format!("watch/{:012}", 0));
     for stream in 0..STREAMS {
         let connection = &mut pool.connections[stream % CONNECTIONS];
@@ -61,7 +61,7 @@ fn open_watchers(pool: &mut Pool) -> Result<(), Failure> {
 
 /// Sends `count` puts, each after all watchers have received the previous one. Every event counts as one
 /// operation. Latency runs from sending a put to receiving its last event.
-fn rounds(pool: &mut Pool, put: &mut Put, count: u64) -> Result<Slice, Failure> {
+fn rounds(pool: &mut Pool, put: &mut Put, count: u64) -> Outcome<Slice> {
     let mut slice = Slice::default();
     let begun = Instant::now();
     for _ in 0..count {

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use proto::etcdserverpb as pb;
-use support::failure::{During, Failure, fail};
+use support::failure::{During, Outcome, fail};
 
 use crate::load::{Pool, Slice, Work};
 use crate::report::short;
@@ -29,10 +29,7 @@ const PUTS_PER_TXN: u64 = 128;
 const SETTLING_PUTS: u64 = 20_000;
 
 /// Passes each row to `finish` as soon as all servers have run it, so that a later failure does not lose it.
-pub fn run(
-    plan: &Plan,
-    mut finish: impl FnMut(&str, Vec<Run>) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+pub fn run(plan: &Plan, mut finish: impl FnMut(&str, Vec<Run>) -> Outcome) -> Outcome {
     let mut rows: BTreeMap<&str, Vec<Run>> = BTreeMap::new();
     // Ours runs first, so that its figures appear early.
     for (side, program) in plan.programs.iter().enumerate().rev() {
@@ -72,7 +69,7 @@ impl Store<'_> {
         eprintln!("{:4} s {}: {text}", self.started.elapsed().as_secs(), self.program.display());
     }
 
-    fn grow_to(&mut self, keys: u64) -> Result<(), Failure> {
+    fn grow_to(&mut self, keys: u64) -> Outcome {
         if self.updates.keys == keys {
             return Ok(());
         }
@@ -88,7 +85,7 @@ impl Store<'_> {
         pool.run(200, self.plan.sized(SETTLING_PUTS), &mut self.updates).map(drop)
     }
 
-    fn measure(&mut self, row: &str) -> Result<Figures, Failure> {
+    fn measure(&mut self, row: &str) -> Outcome<Figures> {
         self.progress(row);
         let figures = match row {
             "load10m" => figures([
@@ -122,7 +119,7 @@ impl Store<'_> {
         Ok(figures)
     }
 
-    fn beside_puts(&mut self, call: &Repeated) -> Result<Figures, Failure> {
+    fn beside_puts(&mut self, call: &Repeated) -> Outcome<Figures> {
         let figures = paced::puts_beside(call, self.plan, &self.server.endpoint, &mut self.updates)?;
         // Puts that timed out may still be waiting to be applied.
         self.server.wait_until_serving()?;
@@ -130,7 +127,7 @@ impl Store<'_> {
     }
 }
 
-pub fn verify_key_count(server: &Server, keys: u64) -> Result<(), Failure> {
+pub fn verify_key_count(server: &Server, keys: u64) -> Outcome {
     let all =
         pb::RangeRequest { key: "/".into(), range_end: "0".into(), count_only: true, ..Default::default() };
     let pb::RangeResponse { count, .. } = server.call(RANGE, &all)?;
@@ -155,7 +152,7 @@ impl Batches {
         Batches { numbers, value_bytes }
     }
 
-    pub fn send(mut self, pool: &mut Pool) -> Result<Slice, Failure> {
+    pub fn send(mut self, pool: &mut Pool) -> Outcome<Slice> {
         pool.run(16, (self.numbers.end - self.numbers.start).div_ceil(PUTS_PER_TXN), &mut self)
     }
 }

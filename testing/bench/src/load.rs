@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, poll};
-use support::failure::{Failure, fail};
+use support::ensure;
+use support::failure::{Outcome, fail};
 
 use crate::histogram::Histogram;
 use crate::http2::{Connection, Event, Keep};
@@ -37,12 +38,12 @@ pub trait Work {
 }
 
 impl Pool {
-    pub fn open(endpoint: &Endpoint, count: usize) -> Result<Pool, Failure> {
+    pub fn open(endpoint: &Endpoint, count: usize) -> Outcome<Pool> {
         Pool::open_all(std::slice::from_ref(endpoint), count)
     }
 
     /// Opens `each` connections per endpoint. They are interleaved, so clients are spread over all members.
-    pub fn open_all(endpoints: &[Endpoint], each: usize) -> Result<Pool, Failure> {
+    pub fn open_all(endpoints: &[Endpoint], each: usize) -> Outcome<Pool> {
         let endpoints = endpoints.iter().cycle().take(endpoints.len() * each);
         let connections = endpoints.map(Connection::open).collect::<Result<_, _>>()?;
         Ok(Pool { connections })
@@ -50,15 +51,13 @@ impl Pool {
 
     /// Flushes, waits until a connection is readable, and calls `on` for each received event.
     /// Fails if a call fails.
-    pub fn turn(&mut self, mut on: impl FnMut(&mut Connection, Event<'_>)) -> Result<(), Failure> {
+    pub fn turn(&mut self, mut on: impl FnMut(&mut Connection, Event<'_>)) -> Outcome {
         let mut has_failed = false;
         let has_received = self.turn_within(PATIENCE, |connection, event| match event {
             Event::End { bytes: 0, .. } => has_failed = true,
             event => on(connection, event),
         })?;
-        if has_failed {
-            return fail("a call failed; the server's log may say why");
-        }
+        ensure!(!has_failed, "a call failed; the server's log may say why");
         if has_received { Ok(()) } else { fail(format!("no answer within {PATIENCE:?}")) }
     }
 
@@ -67,7 +66,7 @@ impl Pool {
         &mut self,
         timeout: Duration,
         mut on: impl FnMut(&mut Connection, Event<'_>),
-    ) -> Result<bool, Failure> {
+    ) -> Outcome<bool> {
         for connection in &mut self.connections {
             connection.flush()?;
         }
@@ -89,7 +88,7 @@ impl Pool {
     }
 
     /// Sends `ops` requests from `clients` clients, spread evenly over the connections.
-    pub fn run(&mut self, clients: usize, ops: u64, work: &mut impl Work) -> Result<Slice, Failure> {
+    pub fn run(&mut self, clients: usize, ops: u64, work: &mut impl Work) -> Outcome<Slice> {
         let mut started = 0;
         self.run_while(clients, work, |_| {
             started += 1;
@@ -103,7 +102,7 @@ impl Pool {
         clients: usize,
         work: &mut W,
         mut more: impl FnMut(Instant) -> bool,
-    ) -> Result<Slice, Failure> {
+    ) -> Outcome<Slice> {
         let mut slice = Slice::default();
         let mut message = Vec::new();
         let begun = Instant::now();

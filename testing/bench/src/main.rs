@@ -39,7 +39,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use support::failure::{During, Failure, fail};
+use support::failure::{During, Outcome, fail};
 use tempfile::TempDir;
 
 use crate::plan::Plan;
@@ -64,7 +64,7 @@ fn results_file() -> PathBuf {
     source_root().join("testing/bench/results.jsonl")
 }
 
-fn check() -> Result<(), Failure> {
+fn check() -> Outcome {
     let results = Results::read(&results_file())?;
     for (path, text) in pages::render(&results)? {
         std::fs::write(&path, text).during(path.display())?;
@@ -76,7 +76,7 @@ fn check() -> Result<(), Failure> {
     }
 }
 
-fn measure(plan: &Plan) -> Result<(), Failure> {
+fn measure(plan: &Plan) -> Outcome {
     // A thousand connections to each server exceed the usual soft limit.
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
@@ -103,7 +103,7 @@ fn measure(plan: &Plan) -> Result<(), Failure> {
 }
 
 /// Measures a row once, on new servers.
-fn run_row(name: &str, plan: &Plan) -> Result<Run, Failure> {
+fn run_row(name: &str, plan: &Plan) -> Outcome<Run> {
     let homes = plan.folders.iter().map(|folder| new_home(folder)).collect::<Result<Vec<_>, _>>()?;
     let homes: Vec<&Path> = homes.iter().map(TempDir::path).collect();
     let figures = |sides: Vec<Side>| sides.iter().map(Side::figures).collect();
@@ -124,6 +124,6 @@ fn run_row(name: &str, plan: &Plan) -> Result<Run, Failure> {
     }
 }
 
-fn new_home(parent: &Path) -> Result<TempDir, Failure> {
+fn new_home(parent: &Path) -> Outcome<TempDir> {
     Ok(tempfile::Builder::new().prefix("etcd-bench").tempdir_in(parent)?)
 }

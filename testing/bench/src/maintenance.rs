@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use support::failure::Failure;
+use support::failure::{Failure, Outcome};
 
 use crate::Plan;
 use crate::load::{Pool, Slice};
@@ -19,7 +19,7 @@ const CONNECTIONS: usize = 10;
 /// The number of 1 KiB values stored beforehand.
 const KEYS: u64 = 200_000;
 
-pub fn run(plan: &Plan, home: &Path) -> Result<Run, Failure> {
+pub fn run(plan: &Plan, home: &Path) -> Outcome<Run> {
     // With the default timeout, Go's etcd would fail the puts that wait for its defragmentations.
     let mut servers = start_all(plan, home, &[LONG_ELECTION_TIMEOUT])?;
     let keys = plan.sized(KEYS);
@@ -61,13 +61,13 @@ fn put_during(
     pool: &mut Pool,
     put: &mut Put,
     time: Duration,
-    beside: impl FnMut() -> Result<bool, Failure> + Send,
-) -> Result<(Slice, u32), Failure> {
+    beside: impl FnMut() -> Outcome<bool> + Send,
+) -> Outcome<(Slice, u32)> {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let stop = &stop;
         let mut beside = beside;
-        let other = scope.spawn(move || -> Result<u32, Failure> {
+        let other = scope.spawn(move || -> Outcome<u32> {
             let mut count = 0;
             while !stop.load(Ordering::Relaxed) {
                 let again = beside()?;
@@ -86,6 +86,6 @@ fn put_during(
     })
 }
 
-fn one_call(endpoint: &Endpoint, mut same: &Repeated) -> Result<(), Failure> {
+fn one_call(endpoint: &Endpoint, mut same: &Repeated) -> Outcome {
     Pool::open(endpoint, 1)?.run(1, 1, &mut same).map(drop)
 }

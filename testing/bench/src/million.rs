@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use support::failure::Failure;
+use support::failure::Outcome;
 
 use crate::Plan;
 use crate::load::Pool;
@@ -16,7 +16,7 @@ const CONNECTIONS: usize = 100;
 /// Puts per slice. The servers alternate after each slice.
 const SLICE: u64 = 50_000;
 
-pub fn run(plan: &Plan, home: &Path) -> Result<Run, Failure> {
+pub fn run(plan: &Plan, home: &Path) -> Outcome<Run> {
     let mut servers = start_all(plan, home, &[])?;
     let keys = plan.keys(KEYS);
     let mut sides = vec![Side::default(); servers.len()];

@@ -3,7 +3,7 @@
 
 use prost::Message;
 use proto::etcdserverpb as pb;
-use support::failure::Failure;
+use support::failure::Outcome;
 
 use crate::http2::Keep;
 use crate::load::{Pool, Work};
@@ -45,7 +45,7 @@ pub struct Mixture {
 }
 
 impl Mixture {
-    pub fn prepare(server: &Server, clients: usize) -> Result<Mixture, Failure> {
+    pub fn prepare(server: &Server, clients: usize) -> Outcome<Mixture> {
         fill(server, OBJECT_PREFIX, OBJECTS, 1024)?;
         let mut grants = Grants(Vec::new());
         Pool::open(&server.endpoint, 1)?.run(1, clients as u64, &mut grants)?;
@@ -103,7 +103,7 @@ impl Work for Mixture {
 }
 
 /// Watches all keys that [`Update`] writes. The events are received but not measured.
-pub fn open_watchers(pool: &mut Pool) -> Result<(), Failure> {
+pub fn open_watchers(pool: &mut Pool) -> Outcome {
     let create = pb::WatchCreateRequest {
         key: "/registry/pods/".into(),
         range_end: "/registry/pods0".into(),

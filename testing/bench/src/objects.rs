@@ -3,7 +3,7 @@
 //! The optimisation profile must not be recorded on these loads: they show the speed on traffic that the profile lacks.
 
 use proto::etcdserverpb as pb;
-use support::failure::Failure;
+use support::failure::Outcome;
 
 use crate::http2::Keep;
 use crate::load::{Pool, Work};
@@ -33,7 +33,7 @@ pub struct Objects {
 
 impl Objects {
     /// Stores `count` objects, rounded up to the same number per client.
-    pub fn create(pool: &mut Pool, clients: usize, count: usize, shares: Shares) -> Result<Objects, Failure> {
+    pub fn create(pool: &mut Pool, clients: usize, count: usize, shares: Shares) -> Outcome<Objects> {
         let each = count.div_ceil(clients);
         let (revisions, cursors) = (vec![0; each * clients], (0..clients).collect());
         let mut objects = Objects { shares: Shares::UPDATES, revisions, cursors, next: 0 };

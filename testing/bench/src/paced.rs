@@ -3,7 +3,7 @@
 use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
-use support::failure::{Failure, fail};
+use support::failure::{Failure, Outcome, fail};
 
 use crate::Plan;
 use crate::histogram::Histogram;
@@ -34,7 +34,7 @@ pub struct Puts {
 
 impl Puts {
     /// Fails if no put succeeded, because the latencies would then be those of errors.
-    pub fn verify_some_passed(&self) -> Result<(), Failure> {
+    pub fn verify_some_passed(&self) -> Outcome {
         if self.refused > 0 && (self.refused + self.skipped) as usize == self.scheduled {
             return fail(format!("all {} puts were refused", self.refused));
         }
@@ -48,7 +48,7 @@ pub fn puts_beside(
     plan: &Plan,
     endpoint: &Endpoint,
     puts: &mut impl Work,
-) -> Result<Figures, Failure> {
+) -> Outcome<Figures> {
     let margin = Duration::from_millis(plan.sized(MARGIN_MS));
     let mut caller = Pool::open(endpoint, 1)?;
     let (slice, puts) = puts_during(endpoint, puts, plan.sized(PUTS_PER_SECOND), move || {
@@ -72,8 +72,8 @@ fn puts_during<T: Send>(
     endpoint: &Endpoint,
     puts: &mut impl Work,
     per_second: u64,
-    job: impl FnOnce() -> Result<T, Failure> + Send,
-) -> Result<(T, Puts), Failure> {
+    job: impl FnOnce() -> Outcome<T> + Send,
+) -> Outcome<(T, Puts)> {
     let mut pool = Pool::open(endpoint, CONNECTIONS)?;
     std::thread::scope(|scope| {
         let job = scope.spawn(job);
@@ -83,7 +83,7 @@ fn puts_during<T: Send>(
     })
 }
 
-fn join<T>(job: ScopedJoinHandle<'_, Result<T, Failure>>) -> Result<T, Failure> {
+fn join<T>(job: ScopedJoinHandle<'_, Outcome<T>>) -> Outcome<T> {
     job.join().map_err(|_| Failure("the job beside the puts panicked".to_owned()))?
 }
 
@@ -93,7 +93,7 @@ fn send_until(
     puts: &mut impl Work,
     per_second: u64,
     mut is_done: impl FnMut() -> bool,
-) -> Result<Puts, Failure> {
+) -> Outcome<Puts> {
     let started = Instant::now();
     let tick_of = |put: usize| (put as u128 * 1_000_000 / u128::from(per_second) / TICK.as_micros()) as u32;
     let due = |put: usize| started + TICK * tick_of(put);

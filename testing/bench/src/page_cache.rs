@@ -7,11 +7,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use rustix::fs::{Advice, fadvise};
-use support::failure::{During, Failure};
+use support::failure::{During, Outcome};
 use support::wait::Wait;
 
 /// Evicts all files. Fails if a page stays cached, as it does on tmpfs.
-pub fn evict(folder: &Path) -> Result<(), Failure> {
+pub fn evict(folder: &Path) -> Outcome {
     for path in files(folder)? {
         let file = File::open(&path)?;
         file.sync_all()?;
@@ -26,14 +26,14 @@ pub fn evict(folder: &Path) -> Result<(), Failure> {
 }
 
 /// Reads all files.
-pub fn warm(folder: &Path) -> Result<(), Failure> {
+pub fn warm(folder: &Path) -> Outcome {
     for path in files(folder)? {
         io::copy(&mut BufReader::with_capacity(1 << 20, File::open(path)?), &mut io::sink())?;
     }
     Ok(())
 }
 
-fn cached_pages(path: &Path) -> Result<u64, Failure> {
+fn cached_pages(path: &Path) -> Outcome<u64> {
     let pages =
         support::process::output(Command::new("fincore").args(["--noheadings", "--output=PAGES"]).arg(path))?;
     pages.trim().parse().during("parse the output of fincore")

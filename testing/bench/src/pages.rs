@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use support::failure::{During, Failure, fail};
+use support::failure::{During, Outcome, fail};
 
 use crate::overload::{PICTURED_ROW, picture};
 use crate::results::Results;
@@ -19,7 +19,7 @@ const PAGES: [&str; 3] = ["README.md", "docs/performance.md", FULL_PAGE];
 const END_MARK: &str = "<!-- end -->";
 
 /// Returns the path and the up-to-date text of each page and of the chart.
-pub fn render(results: &Results) -> Result<Vec<(PathBuf, String)>, Failure> {
+pub fn render(results: &Results) -> Outcome<Vec<(PathBuf, String)>> {
     let mut files = Vec::new();
     for page in PAGES {
         let path = source_root().join(page);
@@ -33,7 +33,7 @@ pub fn render(results: &Results) -> Result<Vec<(PathBuf, String)>, Failure> {
 }
 
 /// Returns `page` with new text in each generated block.
-fn refresh(page: &str, results: &Results) -> Result<String, Failure> {
+fn refresh(page: &str, results: &Results) -> Outcome<String> {
     let mut text = String::new();
     let mut lines = page.lines();
     while let Some(line) = lines.next() {
@@ -52,7 +52,7 @@ fn start_mark(line: &str) -> Option<Vec<&str>> {
     Some(line.strip_prefix("<!-- bench: ")?.strip_suffix(" -->")?.split(' ').collect())
 }
 
-fn table(words: &[&str], results: &Results) -> Result<String, Failure> {
+fn table(words: &[&str], results: &Results) -> Outcome<String> {
     Ok(match words {
         ["readme"] => headlines::for_readme(results),
         ["headlines"] => headlines::all(results),

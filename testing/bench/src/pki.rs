@@ -7,7 +7,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{CipherSuite, ClientConfig, RootCertStore};
 use support::certificates::{self, Authority, Credentials, KeyKind};
-use support::failure::Failure;
+use support::failure::Outcome;
 use tempfile::TempDir;
 
 /// A CA and one certificate, which members, peers and clients share.
@@ -18,7 +18,7 @@ pub struct Pki {
 }
 
 impl Pki {
-    pub fn create() -> Result<Pki, Failure> {
+    pub fn create() -> Outcome<Pki> {
         let folder = tempfile::tempdir()?;
         let params = certificates::authority_params("bench-ca");
         let authority = Authority::from_params(&folder.path().join("ca"), params, KeyKind::Rsa)?;
@@ -29,7 +29,7 @@ impl Pki {
 }
 
 /// Configures a client like Go's: it prefers AES-128-GCM and resumes no sessions.
-fn client_config(Credentials { authority, certificate, key }: &Credentials) -> Result<ClientConfig, Failure> {
+fn client_config(Credentials { authority, certificate, key }: &Credentials) -> Outcome<ClientConfig> {
     let mut provider = rustls::crypto::aws_lc_rs::default_provider();
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     let mut roots = RootCertStore::empty();

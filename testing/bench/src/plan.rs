@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use support::failure::{During, Failure, fail};
+use support::failure::{During, OrFail, Outcome, fail};
 
 use crate::pki::Pki;
 use crate::{cluster, large_store, overload, rows};
@@ -57,14 +57,13 @@ pub struct Plan {
 }
 
 impl Plan {
-    pub fn parse(arguments: &[String]) -> Result<Plan, Failure> {
+    pub fn parse(arguments: &[String]) -> Outcome<Plan> {
         let mut plan = Plan { folders: vec![std::env::temp_dir()], runs: 1, members: 1, ..Plan::default() };
         let (mut go, mut old, mut ours, mut only, mut rows, mut seconds) =
             (None, None, None, None, None, None);
         let mut arguments = arguments.iter().map(String::as_str);
         while let Some(argument) = arguments.next() {
-            let mut value =
-                || arguments.next().ok_or_else(|| Failure(format!("{argument}: no value\n{USAGE}")));
+            let mut value = || arguments.next().or_fail(format!("{argument}: no value\n{USAGE}"));
             match argument {
                 "--help" => return fail(USAGE),
                 "--quick" => plan.size = Size::Quick,
@@ -83,9 +82,8 @@ impl Plan {
                 _ => return fail(format!("unknown {argument}\n{USAGE}")),
             }
         }
-        let side = |path: Option<&str>, name| {
-            path.map(PathBuf::from).ok_or_else(|| Failure(format!("no --{name}\n{USAGE}")))
-        };
+        let side =
+            |path: Option<&str>, name| path.map(PathBuf::from).or_fail(format!("no --{name}\n{USAGE}"));
         plan.against_old = old.is_some();
         plan.programs = match (only, old) {
             (None, _) => vec![side(old.or(go), "go")?, side(ours, "ours")?],
@@ -127,7 +125,7 @@ impl Plan {
 }
 
 /// Resolves the value of `--rows`.
-pub fn select_rows(list: Option<&str>, members: usize) -> Result<Vec<&'static str>, Failure> {
+pub fn select_rows(list: Option<&str>, members: usize) -> Outcome<Vec<&'static str>> {
     let mut known: Vec<&str> = if members > 1 {
         cluster::ROWS.iter().map(|row| row.name).chain(["catch-up"]).collect()
     } else {
@@ -142,9 +140,7 @@ pub fn select_rows(list: Option<&str>, members: usize) -> Result<Vec<&'static st
     }
     let find = |name| {
         let row = known.iter().copied().find(|row| *row == name);
-        row.ok_or_else(|| {
-            Failure(format!("no row {name:?} with --members {members}; there are {}", known.join(" ")))
-        })
+        row.or_fail(format!("no row {name:?} with --members {members}; there are {}", known.join(" ")))
     };
     list.split(',').map(find).collect()
 }

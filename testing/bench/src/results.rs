@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use support::failure::{During, Failure};
+use support::failure::{During, Outcome};
 
 use crate::Plan;
 
@@ -114,13 +114,13 @@ pub struct Results(pub Vec<Record>);
 
 impl Results {
     /// Reads the file. A missing file counts as empty.
-    pub fn read(file: &Path) -> Result<Results, Failure> {
+    pub fn read(file: &Path) -> Outcome<Results> {
         let text = if file.try_exists()? { fs::read_to_string(file)? } else { String::new() };
         text.lines().map(serde_json::from_str).collect::<Result<_, _>>().map(Results).during(file.display())
     }
 
     /// Adds a record to the file, and removes all earlier figures of its row.
-    pub fn save(file: &Path, record: Record) -> Result<(), Failure> {
+    pub fn save(file: &Path, record: Record) -> Outcome {
         let Results(mut records) = Results::read(file)?;
         records.retain(|earlier| earlier.row != record.row);
         records.push(record);
@@ -142,7 +142,7 @@ pub fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
 }
 
 /// Describes the processor and the memory of this machine.
-pub fn machine() -> Result<String, Failure> {
+pub fn machine() -> Outcome<String> {
     let processors = fs::read_to_string("/proc/cpuinfo")?;
     let model = processors.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
     let model = model.map_or(std::env::consts::ARCH, |(_, model)| model);

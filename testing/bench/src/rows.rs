@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::time::Instant;
 
-use support::failure::Failure;
+use support::failure::Outcome;
 
 use crate::Plan;
 use crate::load::{Pool, Slice};
+use crate::mixture::Mixture;
 use crate::objects::{Objects, Shares};
 use crate::results::{CPU, Figures, PEAK_MEMORY, RATE, figures};
 use crate::server::{Memory, Server};
@@ -74,13 +75,9 @@ impl Side {
     }
 
     /// Runs one slice and adds its measurements.
-    pub fn measure(
-        &mut self,
-        members: &[Server],
-        run: impl FnOnce() -> Result<Slice, Failure>,
-    ) -> Result<(), Failure> {
+    pub fn measure(&mut self, members: &[Server], run: impl FnOnce() -> Outcome<Slice>) -> Outcome {
         members.iter().try_for_each(Server::reset_peak)?;
-        let cpu_seconds = || members.iter().map(Server::cpu_seconds).sum::<Result<f64, Failure>>();
+        let cpu_seconds = || members.iter().map(Server::cpu_seconds).sum::<Outcome<f64>>();
         let cpu_before = cpu_seconds()?;
         self.slice.add(&run()?);
         self.cpu_seconds += cpu_seconds()? - cpu_before;
@@ -94,14 +91,14 @@ impl Side {
 }
 
 /// Starts one member per program, each in its own directory.
-pub fn start_all(plan: &Plan, home: &Path, flags: &[&str]) -> Result<Vec<Server>, Failure> {
+pub fn start_all(plan: &Plan, home: &Path, flags: &[&str]) -> Outcome<Vec<Server>> {
     let programs = plan.programs.iter().enumerate();
     programs
         .map(|(side, program)| Server::start(program, &home.join(side.to_string()), plan, flags))
         .collect()
 }
 
-pub fn run(row: &Row, plan: &Plan, home: &Path) -> Result<Vec<Side>, Failure> {
+pub fn run(row: &Row, plan: &Plan, home: &Path) -> Outcome<Vec<Side>> {
     let servers = start_all(plan, home, &[])?;
     let mut clients = Vec::new();
     let stored = |keys: u64| plan.by_size(keys, keys, keys / 100);
@@ -140,13 +137,15 @@ pub fn run(row: &Row, plan: &Plan, home: &Path) -> Result<Vec<Side>, Failure> {
     }
 }
 
-pub fn fill(server: &Server, prefix: &'static str, keys: u64, value_len: usize) -> Result<(), Failure> {
+pub fn fill(server: &Server, prefix: &'static str, keys: u64, value_len: usize) -> Outcome {
     let mut put = Put::new(prefix, keys, value_len);
     Pool::open(&server.endpoint, 20)?.run(200, keys, &mut put)?;
     Ok(())
 }
 
-enum Load {
+/// The requests of a row, on one member or on a cluster.
+pub enum Load {
+    Mixture(Mixture),
     Put(Put),
     Get(Get),
     List(List),
@@ -155,8 +154,9 @@ enum Load {
 }
 
 impl Load {
-    fn run(&mut self, pool: &mut Pool, clients: usize, ops: u64) -> Result<Slice, Failure> {
+    pub fn run(&mut self, pool: &mut Pool, clients: usize, ops: u64) -> Outcome<Slice> {
         match self {
+            Load::Mixture(work) => pool.run(clients, ops, work),
             Load::Put(work) => pool.run(clients, ops, work),
             Load::Get(work) => pool.run(clients, ops, work),
             Load::List(work) => pool.run(clients, ops, work),

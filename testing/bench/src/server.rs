@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use prost::Message;
 use proto::etcdserverpb::{StatusRequest, StatusResponse};
 use support::cluster;
-use support::failure::{During, Failure, OrFail};
+use support::failure::{During, OrFail, Outcome};
 use support::member::{Member, Programs};
 use support::process::Signal;
 use support::wait::Wait;
@@ -40,9 +40,9 @@ pub struct Memory {
 
 impl Server {
     /// Starts a member with an empty data directory and waits until it serves.
-    pub fn start(program: &Path, folder: &Path, plan: &Plan, flags: &[&str]) -> Result<Server, Failure> {
+    pub fn start(program: &Path, folder: &Path, plan: &Plan, flags: &[&str]) -> Outcome<Server> {
         let mut servers = Server::start_cluster(program, &[folder.to_owned()], plan, flags)?;
-        servers.pop().ok_or_else(|| Failure("no member".to_owned()))
+        servers.pop().or_fail("no member")
     }
 
     /// Starts a new cluster with one member per folder and waits until all serve.
@@ -51,7 +51,7 @@ impl Server {
         folders: &[PathBuf],
         plan: &Plan,
         flags: &[&str],
-    ) -> Result<Vec<Server>, Failure> {
+    ) -> Outcome<Vec<Server>> {
         let programs = Programs { etcd: std::path::absolute(program)?, ..Programs::in_folder(".") };
         let mut members = Vec::new();
         for (at, folder) in folders.iter().enumerate() {
@@ -78,12 +78,12 @@ impl Server {
 
     /// Stops the process with SIGTERM and starts it again. Returns the seconds from the start to the first
     /// linearizable read.
-    pub fn restart(&mut self) -> Result<f64, Failure> {
+    pub fn restart(&mut self) -> Outcome<f64> {
         self.restart_after(|_| Ok(()))
     }
 
     /// Works like [`Server::restart`], and calls `prepare` with the data directory while the process is down.
-    pub fn restart_after(&mut self, prepare: fn(&Path) -> Result<(), Failure>) -> Result<f64, Failure> {
+    pub fn restart_after(&mut self, prepare: fn(&Path) -> Outcome) -> Outcome<f64> {
         self.stop()?;
         prepare(&self.member.data_dir)?;
         let started = Instant::now();
@@ -93,17 +93,17 @@ impl Server {
     }
 
     /// Restarts the server without automatic defragmentation. Go's etcd has none, and ignores the variable.
-    pub fn restart_with_manual_maintenance(&mut self) -> Result<(), Failure> {
+    pub fn restart_with_manual_maintenance(&mut self) -> Outcome {
         self.member.variable("ETCD_MAINTENANCE", "etcd");
         self.restart().map(drop)
     }
 
     /// Starts the stopped process again, without waiting for it.
-    pub fn start_again(&mut self) -> Result<(), Failure> {
+    pub fn start_again(&mut self) -> Outcome {
         self.member.start()
     }
 
-    pub fn wait_until_serving(&mut self) -> Result<(), Failure> {
+    pub fn wait_until_serving(&mut self) -> Outcome {
         self.member.process()?.wait_until("first linearizable read", START, |_| {
             let mut get = Get::LINEARIZABLE;
             Pool::open(&self.endpoint, 1).and_then(|mut pool| pool.run(1, 1, &mut get)).is_ok()
@@ -111,12 +111,12 @@ impl Server {
     }
 
     /// Calls the Status RPC. Fails if the member is not serving.
-    pub fn status(&self) -> Result<StatusResponse, Failure> {
+    pub fn status(&self) -> Outcome<StatusResponse> {
         self.call(STATUS, &StatusRequest::default())
     }
 
     /// Makes one unary call on a new connection.
-    pub fn call<R: Message + Default>(&self, path: &str, request: &impl Message) -> Result<R, Failure> {
+    pub fn call<R: Message + Default>(&self, path: &str, request: &impl Message) -> Outcome<R> {
         let mut pool = Pool::open(&self.endpoint, 1)?;
         pool.connections[0].start(0, path, &request.encode_to_vec(), Keep::Messages, true);
         loop {
@@ -133,16 +133,16 @@ impl Server {
     }
 
     /// Returns the sum of a metric over its labels, or zero if the metric is absent.
-    pub fn metric(&self, name: &str) -> Result<f64, Failure> {
+    pub fn metric(&self, name: &str) -> Outcome<f64> {
         self.member.metric(name, &[])
     }
 
     /// Returns the user and system time of the process, in seconds.
-    pub fn cpu_seconds(&self) -> Result<f64, Failure> {
+    pub fn cpu_seconds(&self) -> Outcome<f64> {
         Ok(cpu_seconds_at(&self.proc("stat")?, 11))
     }
 
-    pub fn memory(&self) -> Result<Memory, Failure> {
+    pub fn memory(&self) -> Outcome<Memory> {
         let status = self.proc("status")?;
         let mib = |name: &str| {
             let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
@@ -152,7 +152,7 @@ impl Server {
         Ok(Memory { peak: mib("VmHWM"), anonymous: mib("RssAnon") })
     }
 
-    pub fn reset_peak(&self) -> Result<(), Failure> {
+    pub fn reset_peak(&self) -> Outcome {
         Ok(fs::write(self.proc_file("clear_refs")?, "5")?)
     }
 
@@ -162,21 +162,21 @@ impl Server {
         fs::metadata(file).map_or(0.0, |metadata| metadata.len() as f64 / (1024.0 * 1024.0))
     }
 
-    fn proc(&self, name: &str) -> Result<String, Failure> {
+    fn proc(&self, name: &str) -> Outcome<String> {
         Ok(fs::read_to_string(self.proc_file(name)?)?)
     }
 
-    fn proc_file(&self, name: &str) -> Result<String, Failure> {
+    fn proc_file(&self, name: &str) -> Outcome<String> {
         Ok(format!("/proc/{}/{name}", self.member.pid().or_fail("the server has not started")?))
     }
 
-    pub fn stop(&mut self) -> Result<(), Failure> {
+    pub fn stop(&mut self) -> Outcome {
         self.member.process()?.stop(Signal::TERM).map(drop)
     }
 }
 
 /// Returns the user and system time of all child processes that have been waited for.
-pub fn children_cpu_seconds() -> Result<f64, Failure> {
+pub fn children_cpu_seconds() -> Outcome<f64> {
     Ok(cpu_seconds_at(&fs::read_to_string("/proc/self/stat")?, 13))
 }
 

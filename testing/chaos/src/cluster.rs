@@ -8,7 +8,8 @@ use std::time::Duration;
 use client::{Client, Config, Tls};
 use proto::etcdserverpb::{self, StatusResponse};
 use support::certificates::{self, Authority, Credentials};
-use support::failure::{During, OrFail, Outcome, fail};
+use support::ensure;
+use support::failure::{During, OrFail, Outcome};
 use support::member::{Member, Programs, Url};
 use support::process::Signal;
 use tokio::time::Instant;
@@ -244,9 +245,7 @@ impl Cluster {
     pub async fn wait_end(&self, slot: usize, limit: Duration) -> Outcome {
         let end = Instant::now() + limit;
         while self.is_running(slot) {
-            if Instant::now() > end {
-                return fail(format!("member {slot} still runs after {} s", limit.as_secs()));
-            }
+            ensure!(Instant::now() <= end, "member {slot} still runs after {} s", limit.as_secs());
             tokio::time::sleep(POLL).await;
         }
         Ok(())

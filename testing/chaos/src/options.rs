@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Parser, ValueEnum};
+use support::ensure;
 use support::failure::{During, Outcome, fail};
 
 use crate::cluster::Program;
@@ -104,9 +105,7 @@ impl Options {
         }
         if let Some(roll) = &self.roll_kinds {
             self.roll = roll.split(',').map(|kind| self.kinds.kind(kind)).collect::<Outcome<_>>()?;
-            if self.roll.len() < 2 {
-                return fail(format!("--roll {roll}: at least two kinds are required"));
-            }
+            ensure!(self.roll.len() >= 2, "--roll {roll}: at least two kinds are required");
         }
         let cluster = |spec: &String| match self.roll.first() {
             Some(first) => size(spec).map(|size| vec![first.clone(); size + 1]),
@@ -192,9 +191,7 @@ impl Kinds {
             Ok(_) => (0..size(spec)?).map(|index| self.any(index)).collect::<Outcome<Vec<_>>>()?,
             Err(_) => spec.split(',').map(|kind| self.kind(kind)).collect::<Outcome<Vec<_>>>()?,
         };
-        if programs.len() < 3 {
-            return fail(format!("{spec}: a cluster needs at least 3 members"));
-        }
+        ensure!(programs.len() >= 3, "{spec}: a cluster needs at least 3 members");
         programs.push(programs[0].clone());
         Ok(programs)
     }
@@ -212,9 +209,7 @@ impl Kinds {
     }
 
     fn kind(&self, kind: &str) -> Outcome<Program> {
-        if !KINDS.contains(&kind) {
-            return fail(format!("{kind:?}: the kinds of member are {}", KINDS.join(", ")));
-        }
+        ensure!(KINDS.contains(&kind), "{kind:?}: the kinds of member are {}", KINDS.join(", "));
         match self.paths().find(|(name, _)| *name == kind) {
             Some((_, path)) => program(kind, path),
             None => fail(format!("{kind}: --{kind} PATH is required")),

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use support::failure::{During, Outcome};
+
 /// The hierarchies in which systemd tracks processes: the controller list in `/proc/self/cgroup`, and the
 /// mount point.
 const HIERARCHIES: [(&str, &str); 3] =
@@ -17,17 +19,17 @@ pub struct Cgroup {
 
 impl Cgroup {
     /// Creates a child of this process's group, so that the parent's limits still apply.
-    pub fn create() -> Result<Cgroup, String> {
+    pub fn create() -> Outcome<Cgroup> {
         static CREATED: AtomicU32 = AtomicU32::new(0);
         let name = format!("kelson-{}-{}", std::process::id(), CREATED.fetch_add(1, Ordering::Relaxed));
-        let own = fs::read_to_string("/proc/self/cgroup").map_err(|error| error.to_string())?;
+        let own = fs::read_to_string("/proc/self/cgroup")?;
         let mut cgroup = Cgroup { name, folders: Vec::new() };
         for (controllers, path) in own.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/")) {
             for (_, mount) in HIERARCHIES.iter().filter(|(known, _)| *known == controllers) {
                 let parent = Path::new(mount).join(path);
                 if parent.join("cgroup.procs").exists() {
                     let folder = parent.join(&cgroup.name);
-                    fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+                    fs::create_dir_all(&folder).during(folder.display())?;
                     cgroup.folders.push(folder);
                 }
             }

@@ -4,6 +4,8 @@ use std::cell::Cell;
 use std::fs;
 use std::path::Path;
 
+use support::failure::{During, Failure, Outcome, fail};
+
 /// A paragraph that begins with these words exempts the next block under the same heading.
 const NOT_TRIED: &str = "Not tried";
 
@@ -25,10 +27,10 @@ struct Block {
 
 impl Guide {
     /// Reads a guide. A relative `path` starts at the top of the source tree.
-    pub fn read(path: impl AsRef<Path>) -> Result<Guide, String> {
+    pub fn read(path: impl AsRef<Path>) -> Outcome<Guide> {
         let name = path.as_ref().display().to_string();
         let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path));
-        Ok(Guide::parse(&name, &text.map_err(|error| format!("{name}: {error}"))?))
+        Ok(Guide::parse(&name, &text.during(&name)?))
     }
 
     fn parse(path: &str, text: &str) -> Guide {
@@ -57,35 +59,39 @@ impl Guide {
     }
 
     /// Returns the `sh` blocks directly under `heading`, and counts them as run. Fails if there is none.
-    pub fn commands(&self, heading: &str) -> Result<Vec<String>, String> {
+    pub fn commands(&self, heading: &str) -> Outcome<Vec<String>> {
         self.blocks(heading, "sh")
     }
 
     /// Returns the same blocks as `commands`, but fails unless there are exactly `N`. Use it to run blocks
     /// one by one, so that a block added to the guide cannot be missed.
-    pub fn steps<const N: usize>(&self, heading: &str) -> Result<[String; N], String> {
+    pub fn steps<const N: usize>(&self, heading: &str) -> Outcome<[String; N]> {
         self.commands(heading)?.try_into().map_err(|found: Vec<String>| {
-            format!("{}: {heading:?} has {} sh blocks, but the test runs {N}", self.path, found.len())
+            Failure(format!(
+                "{}: {heading:?} has {} sh blocks, but the test runs {N}",
+                self.path,
+                found.len()
+            ))
         })
     }
 
     /// Returns the blocks of `language` directly under `heading`, except those marked as not tried.
-    pub fn blocks(&self, heading: &str, language: &str) -> Result<Vec<String>, String> {
+    pub fn blocks(&self, heading: &str, language: &str) -> Outcome<Vec<String>> {
         let mut texts = Vec::new();
         for block in self.tried(language).filter(|block| block.heading == heading) {
             block.is_taken.set(true);
             texts.push(block.text.clone());
         }
         match texts.is_empty() {
-            true => Err(format!("{}: no {language} block under the heading {heading:?}", self.path)),
+            true => fail(format!("{}: no {language} block under the heading {heading:?}", self.path)),
             false => Ok(texts),
         }
     }
 
     /// Fails if an `sh` block was neither handed to the test nor marked as not tried.
-    pub fn finish(&self) -> Result<(), String> {
+    pub fn finish(&self) -> Outcome {
         match self.tried("sh").find(|block| !block.is_taken.get()) {
-            Some(block) => Err(format!(
+            Some(block) => fail(format!(
                 "{}:{}: no test runs this block; run it, or begin the paragraph above it with {NOT_TRIED:?}",
                 self.path, block.line
             )),
@@ -116,7 +122,7 @@ mod tests {
         let text = "# A\n**Not tried:**\n```sh\na\n```\n```sh\nb\n```\nNot tried.\n## B\n```sh\nc\n```\n";
         let guide = Guide::parse("g", text);
         assert_eq!(guide.commands("A").unwrap(), ["b\n"]);
-        assert!(guide.finish().unwrap_err().starts_with("g:11: "));
+        assert!(guide.finish().unwrap_err().0.starts_with("g:11: "));
         assert_eq!(guide.commands("B").unwrap(), ["c\n"]);
         guide.finish().unwrap();
     }

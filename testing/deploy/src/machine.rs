@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use support::ensure;
+use support::failure::{During, Failure, OrFail, Outcome, fail};
 use tempfile::TempDir;
 
 use crate::cgroup::Cgroup;
@@ -35,37 +37,47 @@ pub struct Machine {
 
 impl Machine {
     /// Creates a root directory, lets `install_files` add files, and boots it with `programs` as `/usr/local/bin`.
-    pub fn boot(
-        programs: &Path,
-        install_files: impl FnOnce(&Path) -> Result<(), String>,
-    ) -> Result<Machine, String> {
+    pub fn boot(programs: &Path, install_files: impl FnOnce(&Path) -> Outcome) -> Outcome<Machine> {
         if run(Command::new("id").arg("-u"))?.line() != "0" {
-            return Err("needs root, to boot a machine with systemd-nspawn".to_owned());
+            return fail("needs root, to boot a machine with systemd-nspawn");
         }
-        let root = TempDir::new().map_err(|error| error.to_string())?;
-        lay_out(root.path()).map_err(|error| format!("lay out a root folder: {error}"))?;
+        let root = TempDir::new()?;
+        lay_out(root.path()).during("lay out a root folder")?;
         install_files(root.path())?;
         Machine::start(root, Some(programs))
     }
 
     /// Boots a root directory that holds a complete system.
-    pub fn boot_system(root: TempDir) -> Result<Machine, String> {
+    pub fn boot_system(root: TempDir) -> Outcome<Machine> {
         Machine::start(root, None)
     }
 
-    fn start(root: TempDir, programs: Option<&Path>) -> Result<Machine, String> {
+    fn start(root: TempDir, programs: Option<&Path>) -> Outcome<Machine> {
         let cgroup = Cgroup::create()?;
         let nspawn = power_on(root.path(), programs, &cgroup)?;
         let machine = Machine { nspawn, root, programs: programs.map(Path::to_owned), cgroup };
-        machine.wait_until_up().map_err(|error| format!("{error}\n{}", machine.console()))?;
+        machine.wait_until_up().map_err(|error| Failure(format!("{error}\n{}", machine.console())))?;
         Ok(machine)
     }
 
     /// Runs a program inside the container.
-    pub fn run(&self, words: &[&str]) -> Result<Output, String> {
-        let leader = self.leader().ok_or("the machine is down")?;
+    pub fn run(&self, words: &[&str]) -> Outcome<Output> {
+        let leader = self.leader().or_fail("the machine is down")?;
         let leader = leader.to_string();
         run(Command::new("nsenter").args(["--target", &leader, "--all", "--"]).args(words))
+    }
+
+    /// Runs `systemctl`, which must succeed.
+    pub fn systemctl(&self, words: &[&str]) -> Outcome {
+        let ran = self.run(&[&["systemctl"], words].concat())?;
+        ensure!(ran.is_ok(), "systemctl {words:?} ended with {}: {}", ran.code, ran.text);
+        Ok(())
+    }
+
+    /// Returns `error` with the name of the side and the end of the journal.
+    pub fn with_journal(&self, side: &str, error: Failure) -> Failure {
+        let journal = self.run(&["journalctl", "--no-pager", "-o", "cat", "-n", "40"]);
+        Failure(format!("{side}: {error}\n{}", journal.map_or_else(String::from, |ran| ran.text)))
     }
 
     pub fn root(&self) -> &Path {
@@ -73,20 +85,18 @@ impl Machine {
     }
 
     /// Runs `systemctl reboot` and waits until the machine is up again.
-    pub fn reboot(&mut self) -> Result<(), String> {
+    pub fn reboot(&mut self) -> Outcome {
         // The exit code is ignored, because the shutdown may cut systemctl's connection.
         self.run(&["systemctl", "reboot", "--no-block"])?;
-        let status = wait_until("the machine goes down", POWEROFF_LIMIT, || {
-            self.nspawn.try_wait().map_err(|error| error.to_string())
-        })?;
+        let status = wait_until("the machine goes down", POWEROFF_LIMIT, || Ok(self.nspawn.try_wait()?))?;
         if status.code() != Some(REBOOT_CODE) {
-            return Err(format!("the machine ended with {status} instead of a reboot\n{}", self.console()));
+            return fail(format!("the machine ended with {status} instead of a reboot\n{}", self.console()));
         }
         self.nspawn = power_on(self.root.path(), self.programs.as_deref(), &self.cgroup)?;
         self.wait_until_up()
     }
 
-    fn wait_until_up(&self) -> Result<(), String> {
+    fn wait_until_up(&self) -> Outcome {
         wait_until("the machine boots", BOOT_LIMIT, || {
             if self.leader().is_none() {
                 return Ok(None);
@@ -118,9 +128,7 @@ impl Drop for Machine {
         // SIGTERM makes nspawn shut the container down cleanly.
         let id = self.nspawn.id().to_string();
         let _signalled = run(Command::new("kill").args(["-TERM", &id]));
-        let gone = wait_until("the machine ends", POWEROFF_LIMIT, || {
-            Ok(self.nspawn.try_wait().map_err(|error| error.to_string())?.map(|_| ()))
-        });
+        let gone = wait_until("the machine ends", POWEROFF_LIMIT, || Ok(self.nspawn.try_wait()?.map(|_| ())));
         if gone.is_err() {
             let _killed = self.nspawn.kill();
             let _reaped = self.nspawn.wait();
@@ -128,8 +136,8 @@ impl Drop for Machine {
     }
 }
 
-fn power_on(root: &Path, programs: Option<&Path>, cgroup: &Cgroup) -> Result<Child, String> {
-    let console = fs::File::create(root.join("console")).map_err(|error| error.to_string())?;
+fn power_on(root: &Path, programs: Option<&Path>, cgroup: &Cgroup) -> Outcome<Child> {
+    let console = fs::File::create(root.join("console"))?;
     cgroup
         .command("systemd-nspawn")
         .args(["--register=no", "--keep-unit", "--private-network", "--console=pipe", "--quiet"])
@@ -141,10 +149,10 @@ fn power_on(root: &Path, programs: Option<&Path>, cgroup: &Cgroup) -> Result<Chi
         .args(programs.map(|programs| format!("--bind-ro={}:/usr/local/bin", programs.display())))
         .arg("--boot")
         .stdin(Stdio::null())
-        .stdout(console.try_clone().map_err(|error| error.to_string())?)
+        .stdout(console.try_clone()?)
         .stderr(console)
         .spawn()
-        .map_err(|error| format!("start systemd-nspawn: {error}"))
+        .during("start systemd-nspawn")
 }
 
 /// Creates the files and directories that systemd needs to boot.
@@ -181,7 +189,7 @@ fn lay_out(root: &Path) -> std::io::Result<()> {
 }
 
 /// Makes the user `etcd` the owner of a directory and its files, and sets the files to mode 0600.
-pub fn chown_to_etcd(folder: &Path) -> Result<(), String> {
+pub fn chown_to_etcd(folder: &Path) -> Outcome {
     let all = || -> std::io::Result<()> {
         for entry in fs::read_dir(folder)? {
             let path = entry?.path();
@@ -190,5 +198,5 @@ pub fn chown_to_etcd(folder: &Path) -> Result<(), String> {
         }
         chown(folder, Some(ETCD_ID), Some(ETCD_ID))
     };
-    all().map_err(|error| format!("{}: {error}", folder.display()))
+    all().during(folder.display())
 }

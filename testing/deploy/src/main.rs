@@ -28,6 +28,8 @@ mod way_back;
 use std::process::ExitCode;
 
 use clap::Parser;
+use support::ensure;
+use support::failure::Outcome;
 use support::program;
 
 use options::Options;
@@ -51,11 +53,11 @@ fn main() -> ExitCode {
     program::exit_code("deploy", outcome)
 }
 
-fn run(options: &Options) -> Result<(), String> {
+fn run(options: &Options) -> Outcome {
     Ok(program::run_suites(SUITES, &options.suites, |suite| suite(options).map(|()| "good"))?)
 }
 
-type Suite = fn(&Options) -> Result<(), String>;
+type Suite = fn(&Options) -> Outcome;
 
 const SUITES: &[(&str, Suite)] = &[
     ("notify", notify::suite),
@@ -68,15 +70,11 @@ const SUITES: &[(&str, Suite)] = &[
 ];
 
 /// Returns an error at the first difference between the transcripts.
-pub fn compare(reference: &Transcript, ours: &Transcript) -> Result<(), String> {
+pub fn compare(reference: &Transcript, ours: &Transcript) -> Outcome {
     for (theirs, mine) in reference.outcomes().iter().zip(ours.outcomes()) {
-        if theirs != mine {
-            return Err(format!("{}: {:?} of {}, {:?} of ours", theirs.0, theirs.1, reference.side, mine.1));
-        }
+        ensure!(theirs == mine, "{}: {:?} of {}, {:?} of ours", theirs.0, theirs.1, reference.side, mine.1);
     }
     let (theirs, mine) = (reference.outcomes().len(), ours.outcomes().len());
-    match theirs == mine {
-        true => Ok(()),
-        false => Err(format!("{theirs} checks of {}, {mine} of ours", reference.side)),
-    }
+    ensure!(theirs == mine, "{theirs} checks of {}, {mine} of ours", reference.side);
+    Ok(())
 }

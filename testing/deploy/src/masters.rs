@@ -4,6 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use support::failure::{During, Outcome};
+
 use crate::machine::{self, ADDRESS, ADDRESSES, Machine};
 use crate::options::Options;
 use crate::shell::{Output, wait_until};
@@ -20,23 +22,21 @@ struct Shipped {
     env: String,
 }
 
-pub fn run(options: &Options) -> Result<(), String> {
+pub fn run(options: &Options) -> Outcome {
     let read = |name: &str| {
         let path = options.root.join("deploy").join(name);
-        fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))
+        fs::read_to_string(&path).during(path.display())
     };
     let shipped = Shipped { unit: read("etcd.service")?, env: read("cluster.env")? };
     let reference = options.peer("etcd 3.7.5", "3.7");
     compare(&run_side(&reference, &shipped)?, &run_side(&options.ours(), &shipped)?)
 }
 
-fn run_side(side: &Side, shipped: &Shipped) -> Result<Transcript, String> {
+fn run_side(side: &Side, shipped: &Shipped) -> Outcome<Transcript> {
     let mut transcript = Transcript::new(side.name);
     let host = Machine::boot(&side.programs, |root| install_files(root, shipped))?;
     let masters = Masters { host };
-    masters
-        .live(&mut transcript)
-        .map_err(|error| format!("{}: {error}\n{}", side.name, masters.journal()))?;
+    masters.live(&mut transcript).map_err(|error| masters.host.with_journal(side.name, error))?;
     Ok(transcript)
 }
 
@@ -46,10 +46,10 @@ fn address(master: usize) -> &'static str {
 
 /// Writes a unit and an environment file per master, with paths and addresses changed so that they do not
 /// collide.
-fn install_files(root: &Path, shipped: &Shipped) -> Result<(), String> {
+fn install_files(root: &Path, shipped: &Shipped) -> Outcome {
     let write = |name: String, text: String| {
         let path = root.join("etc").join(name);
-        fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))
+        fs::write(&path, text).during(path.display())
     };
     let pki = root.join("etc/etcd/pki");
     pki::write(&pki, &ADDRESSES)?;
@@ -81,11 +81,11 @@ struct Masters {
 }
 
 impl Masters {
-    fn live(&self, transcript: &mut Transcript) -> Result<(), String> {
+    fn live(&self, transcript: &mut Transcript) -> Outcome {
         let units = MASTERS.map(|master| format!("etcd-{master}"));
         let all: Vec<&str> = units.iter().map(String::as_str).collect();
         // A unit counts as started only once a quorum serves, so they must be started together.
-        self.systemctl("start", &all)?;
+        self.host.systemctl(&[&["start"], &all[..]].concat())?;
         let health = self.etcdctl(&MASTERS, &["endpoint", "health"])?;
         transcript.expect(
             "health when start returns",
@@ -102,7 +102,7 @@ impl Masters {
         transcript.expect("a put at the first", put.line(), "OK")?;
         transcript.expect("a get at the third", self.greeting(3)?, "hello")?;
 
-        self.systemctl("kill", &["--signal=KILL", "etcd-1"])?;
+        self.host.systemctl(&["kill", "--signal=KILL", "etcd-1"])?;
         wait_until("the other members accept writes", BACK_LIMIT, || {
             Ok(self.etcdctl(&[2], &["put", "greeting", "still here"])?.is_ok().then_some(()))
         })?;
@@ -112,24 +112,16 @@ impl Masters {
         transcript.note("killed, and restarted by systemd", self.greeting(1)?);
 
         for unit in &all {
-            self.systemctl("restart", &[unit])?;
+            self.host.systemctl(&["restart", unit])?;
             let health = self.etcdctl(&MASTERS, &["endpoint", "health"])?;
             transcript.expect(&format!("health after a restart of {unit}"), health.code.to_string(), "0")?;
         }
-        self.systemctl("stop", &all)?;
-        self.systemctl("start", &all)?;
+        self.host.systemctl(&[&["stop"], &all[..]].concat())?;
+        self.host.systemctl(&[&["start"], &all[..]].concat())?;
         transcript.expect("after a stop of all", self.greeting(2)?, "still here")
     }
 
-    fn systemctl(&self, verb: &str, words: &[&str]) -> Result<(), String> {
-        let ran = self.host.run(&[&["systemctl", verb], words].concat())?;
-        match ran.is_ok() {
-            true => Ok(()),
-            false => Err(format!("systemctl {verb} {words:?} ended with {}: {}", ran.code, ran.text)),
-        }
-    }
-
-    fn etcdctl(&self, masters: &[usize], words: &[&str]) -> Result<Output, String> {
+    fn etcdctl(&self, masters: &[usize], words: &[&str]) -> Outcome<Output> {
         let endpoints: Vec<String> =
             masters.iter().map(|master| format!("https://{}:2379", address(*master))).collect();
         let endpoints = format!("--endpoints={}", endpoints.join(","));
@@ -138,12 +130,7 @@ impl Masters {
         self.host.run(&[&with[..], words].concat())
     }
 
-    fn greeting(&self, master: usize) -> Result<String, String> {
+    fn greeting(&self, master: usize) -> Outcome<String> {
         Ok(self.etcdctl(&[master], &["get", "greeting", "--print-value-only"])?.line())
-    }
-
-    fn journal(&self) -> String {
-        let text = self.host.run(&["journalctl", "--no-pager", "-o", "cat", "-n", "40"]);
-        text.map_or_else(|error| error, |ran| ran.text)
     }
 }

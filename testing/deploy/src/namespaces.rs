@@ -2,16 +2,15 @@
 
 use std::path::Path;
 
-use support::failure::{Outcome, fail};
+use support::ensure;
+use support::failure::Outcome;
 use support::namespaces::{self, ip};
 
 use crate::static_pod::ADDRESS;
 
 /// Adds the node's address, and mounts overlays from `scratch` so that the host's files stay unchanged.
 pub fn set_up(scratch: &Path) -> Outcome {
-    if std::process::id() != 1 {
-        return fail("this option is for internal use only");
-    }
+    ensure!(std::process::id() == 1, "this option is for internal use only");
     ip("link set lo up")?;
     ip(&format!("address add {ADDRESS}/32 dev lo"))?;
     namespaces::overlay_system_folders(scratch)

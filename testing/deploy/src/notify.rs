@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use support::certificates::Credentials;
-use support::failure::Outcome;
+use support::failure::{During, Outcome};
 use support::member::{Member, Programs};
 use support::process::Signal;
 use tempfile::TempDir;
@@ -19,15 +19,15 @@ use crate::{Side, compare, pki};
 
 const LIMIT: Duration = Duration::from_secs(90);
 
-pub fn suite(options: &Options) -> Result<(), String> {
+pub fn suite(options: &Options) -> Outcome {
     let unit = fs::read_to_string(options.root.join("deploy").join("etcd.service"));
-    let unit = unit.map_err(|error| format!("deploy/etcd.service: {error}"))?;
+    let unit = unit.during("deploy/etcd.service")?;
     compare(&check(&options.peer("etcd 3.7.5", "3.7"), &unit)?, &check(&options.ours(), &unit)?)
 }
 
-fn check(side: &Side, unit: &str) -> Result<Transcript, String> {
+fn check(side: &Side, unit: &str) -> Outcome<Transcript> {
     let mut transcript = Transcript::new(side.name);
-    let folder = TempDir::new().map_err(|error| error.to_string())?;
+    let folder = TempDir::new()?;
     let mut member = Member::new("controller-0", &Programs::in_folder(&side.programs), folder.path())?;
     pki::write(&member.dir, &["127.0.0.1"])?;
     let dir = member.dir.clone();
@@ -85,10 +85,10 @@ fn check(side: &Side, unit: &str) -> Result<Transcript, String> {
 }
 
 /// Checks the unit with `systemd-analyze`, which needs no running systemd.
-fn verify_unit(member: &Member, unit: &str, transcript: &mut Transcript) -> Result<(), String> {
+fn verify_unit(member: &Member, unit: &str, transcript: &mut Transcript) -> Outcome {
     let path = member.dir.join("etcd.service");
     let etcd = member.programs.etcd.display().to_string();
-    fs::write(&path, unit.replace("/usr/local/bin/etcd", &etcd)).map_err(|error| error.to_string())?;
+    fs::write(&path, unit.replace("/usr/local/bin/etcd", &etcd))?;
     let mut verify = Command::new("systemd-analyze");
     let output = succeed(verify.args(["verify", "--man=no", "--generators=no"]).arg(&path))?;
     // A misspelt setting is only a warning, with exit code 0. Warnings about the host's units do not count.
@@ -113,7 +113,7 @@ fn find_in_log(member: &Member, text: &str) -> &'static str {
 }
 
 /// Waits for the process to exit and describes its status.
-fn describe_exit(member: &mut Member) -> Result<String, String> {
+fn describe_exit(member: &mut Member) -> Outcome<String> {
     let status = member.process()?.wait_for_exit(support::member::STOP_WAIT)?;
     Ok(match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit code {code}"),
@@ -122,8 +122,8 @@ fn describe_exit(member: &mut Member) -> Result<String, String> {
     })
 }
 
-fn receive(socket: &UnixDatagram) -> Result<String, String> {
+fn receive(socket: &UnixDatagram) -> Outcome<String> {
     let mut message = [0; 256];
-    let len = socket.recv(&mut message).map_err(|error| format!("no notification arrived: {error}"))?;
+    let len = socket.recv(&mut message).during("no notification arrived")?;
     Ok(String::from_utf8_lossy(&message[..len]).into_owned())
 }

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::Value;
+use support::ensure;
+use support::failure::{During, OrFail, Outcome};
 
 pub struct Pod {
     pub image: String,
@@ -38,21 +40,19 @@ impl Probe {
     }
 }
 
-pub fn read(path: &Path) -> Result<Pod, String> {
-    let text = fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
-    parse(&text).map_err(|error| format!("{}: {error}", path.display()))
+pub fn read(path: &Path) -> Outcome<Pod> {
+    let text = fs::read_to_string(path).during(path.display())?;
+    parse(&text).during(path.display())
 }
 
-pub fn parse(text: &str) -> Result<Pod, String> {
-    let pod: Value = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
+pub fn parse(text: &str) -> Outcome<Pod> {
+    let pod: Value = serde_saphyr::from_str(text)?;
     let container = &pod["spec"]["containers"][0];
     let texts = |value: &Value| -> Vec<String> {
         value.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
     };
     let command = texts(&container["command"]);
-    if command.is_empty() {
-        return Err("the container has no command".to_owned());
-    }
+    ensure!(!command.is_empty(), "the container has no command");
     let variable =
         |entry: &Value| Some((entry["name"].as_str()?.to_owned(), entry["value"].as_str()?.to_owned()));
     let environment = container["env"].as_array().into_iter().flatten().filter_map(variable).collect();
@@ -70,7 +70,7 @@ pub fn parse(text: &str) -> Result<Pod, String> {
     })
 }
 
-fn probe(container: &Value, name: &str) -> Result<Probe, String> {
+fn probe(container: &Value, name: &str) -> Outcome<Probe> {
     let probe = &container[name];
     let get = &probe["httpGet"];
     let port = match &get["port"] {
@@ -81,13 +81,13 @@ fn probe(container: &Value, name: &str) -> Result<Probe, String> {
         }
         number => number.as_u64(),
     };
-    let port = port.and_then(|port| u16::try_from(port).ok()).ok_or_else(|| format!("{name}: no port"))?;
+    let port = port.and_then(|port| u16::try_from(port).ok()).or_fail(format!("{name}: no port"))?;
     // The defaults are those of the Kubernetes API.
     let seconds = |field: &str, default| Duration::from_secs(probe[field].as_u64().unwrap_or(default));
     Ok(Probe {
         host: get["host"].as_str().unwrap_or("127.0.0.1").to_owned(),
         port,
-        path: get["path"].as_str().ok_or_else(|| format!("{name}: no path"))?.to_owned(),
+        path: get["path"].as_str().or_fail(format!("{name}: no path"))?.to_owned(),
         initial_delay: seconds("initialDelaySeconds", 0),
         timeout: seconds("timeoutSeconds", 1),
         period: seconds("periodSeconds", 10),
@@ -100,16 +100,15 @@ fn probe(container: &Value, name: &str) -> Result<Probe, String> {
 
 /// Returns the host paths of the volumes. Fails if a mount path differs from its host path, because we run no
 /// container.
-fn folders(pod: &Value) -> Result<Vec<PathBuf>, String> {
+fn folders(pod: &Value) -> Outcome<Vec<PathBuf>> {
     let mounts = pod["spec"]["containers"][0]["volumeMounts"].as_array().cloned().unwrap_or_default();
     let mut folders = Vec::new();
     for volume in pod["spec"]["volumes"].as_array().into_iter().flatten() {
-        let host = volume["hostPath"]["path"].as_str().ok_or("a volume is not a host path")?;
+        let host = volume["hostPath"]["path"].as_str().or_fail("a volume is not a host path")?;
         let mount = mounts.iter().find(|mount| mount["name"] == volume["name"]);
-        let inside = mount.and_then(|mount| mount["mountPath"].as_str()).ok_or("a volume is not mounted")?;
-        if host != inside {
-            return Err(format!("{host} is mounted at {inside}, which needs a container"));
-        }
+        let inside =
+            mount.and_then(|mount| mount["mountPath"].as_str()).or_fail("a volume is not mounted")?;
+        ensure!(host == inside, "{host} is mounted at {inside}, which needs a container");
         folders.push(PathBuf::from(host));
     }
     Ok(folders)

@@ -6,6 +6,7 @@ use std::process::{Command, ExitStatus};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use support::failure::{During, OrFail, Outcome, fail};
 use support::log::Capture;
 use support::process::{Process, Signal};
 use support::wait::Wait;
@@ -49,7 +50,7 @@ impl ProbeState {
     }
 
     /// Sends the probe if it is due. Returns an error once consecutive failures reach the threshold.
-    fn tick(&mut self) -> Result<(), String> {
+    fn tick(&mut self) -> Outcome {
         if Instant::now() < self.next {
             return Ok(());
         }
@@ -61,7 +62,7 @@ impl ProbeState {
                 self.failures += 1;
                 if self.failures >= self.probe.failure_threshold {
                     self.passes = false;
-                    return Err(format!("{}: {why}", self.probe.path));
+                    return fail(format!("{}: {why}", self.probe.path));
                 }
             }
         }
@@ -70,9 +71,9 @@ impl ProbeState {
 }
 
 impl Kubelet {
-    pub fn start(pod: Pod, programs: &Path, log: &Path) -> Result<Kubelet, String> {
+    pub fn start(pod: Pod, programs: &Path, log: &Path) -> Outcome<Kubelet> {
         for folder in &pod.folders {
-            fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+            fs::create_dir_all(folder).during(folder.display())?;
         }
         let process = spawn(&pod, programs, log)?;
         Ok(Kubelet {
@@ -97,11 +98,11 @@ impl Kubelet {
     }
 
     /// Ticks until the pod is ready. Fails after the startup probe's budget plus the grace period.
-    pub fn until_ready(&mut self) -> Result<(), String> {
+    pub fn until_ready(&mut self) -> Outcome {
         let deadline = Instant::now() + self.pod.startup.budget() + GRACE;
         while !self.is_ready() {
             if Instant::now() > deadline {
-                return Err(format!("not ready in time: {}\n{}", self.last_failure, self.log_tail()));
+                return fail(format!("not ready in time: {}\n{}", self.last_failure, self.log_tail()));
             }
             self.tick()?;
             sleep(TICK);
@@ -111,23 +112,23 @@ impl Kubelet {
 
     /// Runs the due probes, and restarts the container if it has exited or failed its startup or liveness
     /// probe.
-    pub fn tick(&mut self) -> Result<(), String> {
+    pub fn tick(&mut self) -> Outcome {
         if let Some(status) = self.process.exit_status()? {
             return self.restart(format!("the container ended with {status}"));
         }
         if !self.startup.passes {
             if let Err(why) = self.startup.tick() {
-                return self.kill_and_restart(why);
+                return self.kill_and_restart(why.0);
             }
             return Ok(());
         }
         if let Err(why) = self.liveness.tick() {
-            return self.kill_and_restart(why);
+            return self.kill_and_restart(why.0);
         }
         if let Some(readiness) = &mut self.readiness
             && let Err(why) = readiness.tick()
         {
-            self.last_failure = why;
+            self.last_failure = why.0;
         }
         Ok(())
     }
@@ -138,16 +139,16 @@ impl Kubelet {
     }
 
     /// Stops the pod, as a kubelet does when the manifest is removed.
-    pub fn stop(mut self) -> Result<ExitStatus, String> {
+    pub fn stop(mut self) -> Outcome<ExitStatus> {
         self.terminate()
     }
 
-    fn kill_and_restart(&mut self, why: String) -> Result<(), String> {
+    fn kill_and_restart(&mut self, why: String) -> Outcome {
         self.terminate()?;
         self.restart(why)
     }
 
-    fn restart(&mut self, why: String) -> Result<(), String> {
+    fn restart(&mut self, why: String) -> Outcome {
         self.restarts += 1;
         self.last_failure = why;
         self.process = spawn(&self.pod, &self.programs, &self.log)?;
@@ -157,7 +158,7 @@ impl Kubelet {
         Ok(())
     }
 
-    fn terminate(&mut self) -> Result<ExitStatus, String> {
+    fn terminate(&mut self) -> Outcome<ExitStatus> {
         self.process.signal(Signal::TERM)?;
         let exited = self.process.wait_for_exit(Wait::up_to(GRACE).every(TICK));
         Ok(exited.or_else(|_| self.process.stop(Signal::KILL))?)
@@ -168,8 +169,8 @@ impl Kubelet {
     }
 }
 
-fn spawn(pod: &Pod, programs: &Path, log: &Path) -> Result<Process, String> {
-    let (program, arguments) = pod.command.split_first().ok_or("no command")?;
+fn spawn(pod: &Pod, programs: &Path, log: &Path) -> Outcome<Process> {
+    let (program, arguments) = pod.command.split_first().or_fail("no command")?;
     // Resolve the program as the image's PATH would.
     let program = if program.contains('/') { PathBuf::from(program) } else { programs.join(program) };
     let mut command = Command::new(&program);
@@ -183,12 +184,12 @@ fn spawn(pod: &Pod, programs: &Path, log: &Path) -> Result<Process, String> {
 }
 
 /// Sends a probe as a kubelet does: a status from 200 to 399 within the timeout is a success.
-fn send(Probe { host, port, path, timeout, .. }: &Probe) -> Result<(), String> {
+fn send(Probe { host, port, path, timeout, .. }: &Probe) -> Outcome {
     let headers = [("User-Agent", "kube-probe/1.37"), ("Accept", "*/*"), ("Connection", "close")];
     let url = format!("http://{host}:{port}{path}");
     let response = support::http::Client::new(*timeout).send("GET", url, &headers, b"")?;
     match response.status {
         200..400 => Ok(()),
-        status => Err(format!("status {status}: {}", response.text())),
+        status => fail(format!("status {status}: {}", response.text())),
     }
 }

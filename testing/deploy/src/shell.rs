@@ -3,6 +3,8 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use support::ensure;
+use support::failure::{During, Outcome};
 use support::wait::Wait;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,28 +28,22 @@ impl Output {
     }
 }
 
-pub fn run(command: &mut Command) -> Result<Output, String> {
+pub fn run(command: &mut Command) -> Outcome<Output> {
     let output = command.stdin(Stdio::null()).output();
-    let output = output.map_err(|error| format!("start {}: {error}", command.get_program().display()))?;
+    let output = output.during(format!("start {}", command.get_program().display()))?;
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     let text = format!("{stdout}{}", String::from_utf8_lossy(&output.stderr));
     Ok(Output { code: output.status.code().unwrap_or(-1), stdout, text })
 }
 
 /// Runs a command and returns its output. Fails unless the exit code is 0.
-pub fn succeed(command: &mut Command) -> Result<String, String> {
+pub fn succeed(command: &mut Command) -> Outcome<String> {
     let ran = run(command)?;
-    match ran.is_ok() {
-        true => Ok(ran.text),
-        false => Err(format!("{command:?} ended with {}: {}", ran.code, ran.text)),
-    }
+    ensure!(ran.is_ok(), "{command:?} ended with {}: {}", ran.code, ran.text);
+    Ok(ran.text)
 }
 
 /// Polls until `check` returns a value or an error. Use a generous `limit`: the machine may be busy.
-pub fn wait_until<T>(
-    goal: &str,
-    limit: Duration,
-    check: impl FnMut() -> Result<Option<T>, String>,
-) -> Result<T, String> {
+pub fn wait_until<T>(goal: &str, limit: Duration, check: impl FnMut() -> Outcome<Option<T>>) -> Outcome<T> {
     Wait::up_to(limit).every(POLL_INTERVAL).until(goal, check)
 }

@@ -11,6 +11,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use support::ensure;
+use support::failure::{During, Failure, Outcome, fail};
 use tempfile::TempDir;
 
 use crate::options::Options;
@@ -32,7 +34,7 @@ const STORED: [(&str, &str); 3] = [("kubeadm-1.20", "3.5"), ("kubeadm-1.30", "3.
 /// The pause between two writes.
 const LOAD_INTERVAL: Duration = Duration::from_millis(50);
 
-pub fn run(options: &Options) -> Result<(), String> {
+pub fn run(options: &Options) -> Outcome {
     let (etcd, ours) = (options.peer("etcd 3.7.5", "3.7"), options.ours());
     both(options, GENERATED, &etcd, &ours)?;
     for (manifest, release) in STORED {
@@ -42,16 +44,16 @@ pub fn run(options: &Options) -> Result<(), String> {
     Ok(())
 }
 
-fn both(options: &Options, manifest: &str, reference: &Side, ours: &Side) -> Result<(), String> {
+fn both(options: &Options, manifest: &str, reference: &Side, ours: &Side) -> Outcome {
     println!("   manifest: {manifest}");
     let reference = in_namespaces(options, manifest, reference)?;
     let ours = in_namespaces(options, manifest, ours)?;
-    compare(&reference, &ours).map_err(|error| format!("{manifest}: {error}"))
+    compare(&reference, &ours).during(manifest)
 }
 
-fn in_namespaces(options: &Options, manifest: &str, side: &Side) -> Result<Transcript, String> {
+fn in_namespaces(options: &Options, manifest: &str, side: &Side) -> Outcome<Transcript> {
     let mut transcript = Transcript::new(side.name);
-    let folder = TempDir::new().map_err(|error| error.to_string())?;
+    let folder = TempDir::new()?;
     let status = support::namespaces::this_program()?
         .stdin(std::process::Stdio::null())
         .arg(INSIDE)
@@ -59,13 +61,10 @@ fn in_namespaces(options: &Options, manifest: &str, side: &Side) -> Result<Trans
         .arg(manifest_path(options, manifest))
         .arg(options.seconds.to_string())
         .status()
-        .map_err(|error| format!("unshare: {error}"))?;
+        .during("unshare")?;
     let outcomes = fs::read_to_string(folder.path().join("outcomes")).unwrap_or_default();
-    if !status.success() {
-        return Err(format!("{manifest} with {}: ended with {status}", side.name));
-    }
-    let outcomes: Vec<(String, String)> =
-        serde_json::from_str(&outcomes).map_err(|error| error.to_string())?;
+    ensure!(status.success(), "{manifest} with {}: ended with {status}", side.name);
+    let outcomes: Vec<(String, String)> = serde_json::from_str(&outcomes)?;
     for (check, outcome) in outcomes {
         transcript.note(&check, outcome);
     }
@@ -80,20 +79,20 @@ fn manifest_path(options: &Options, manifest: &str) -> PathBuf {
 }
 
 /// Runs the checks. This is the entry point inside the namespaces.
-pub fn inside(arguments: &[String]) -> Result<(), String> {
+pub fn inside(arguments: &[String]) -> Outcome {
     let [folder, programs, peers, manifest, seconds] = arguments else {
-        return Err("this option is for internal use only".to_owned());
+        return fail("this option is for internal use only");
     };
     let node = Node {
         folder: PathBuf::from(folder),
         programs: PathBuf::from(programs),
         kubeadm: PathBuf::from(peers).join("kubernetes").join("kubeadm"),
     };
-    let seconds = seconds.parse().map_err(|error| format!("seconds: {error}"))?;
+    let seconds = seconds.parse().during("seconds")?;
     namespaces::set_up(&node.folder)?;
     let pod = node.pod(manifest)?;
     let outcomes = node.life(pod, Duration::from_secs(seconds))?;
-    fs::write(node.folder.join("outcomes"), json!(outcomes).to_string()).map_err(|error| error.to_string())
+    fs::write(node.folder.join("outcomes"), json!(outcomes).to_string()).map_err(Failure::from)
 }
 
 struct Node {
@@ -105,25 +104,23 @@ struct Node {
 type Outcomes = Vec<(String, String)>;
 
 impl Node {
-    fn pod(&self, manifest: &str) -> Result<Pod, String> {
+    fn pod(&self, manifest: &str) -> Outcome<Pod> {
         kubeadm::certificates(&self.kubeadm, &self.folder)?;
         if manifest == GENERATED {
             kubeadm::manifest(&self.kubeadm, &self.folder)?;
             return pod::read(Path::new(kubeadm::MANIFEST));
         }
-        let text = fs::read_to_string(manifest).map_err(|error| format!("{manifest}: {error}"))?;
+        let text = fs::read_to_string(manifest).during(manifest)?;
         pod::parse(&text.replace("HOST", ADDRESS).replace("NODE", NODE))
     }
 
-    fn life(&self, pod: Pod, load_time: Duration) -> Result<Outcomes, String> {
+    fn life(&self, pod: Pod, load_time: Duration) -> Outcome<Outcomes> {
         let mut outcomes = vec![("the command".to_owned(), pod.command.join(" "))];
         // Check the expected value too, or two servers with the same failure would pass.
         let mut expect = |check: &str, outcome: String, wanted: &str| {
             outcomes.push((check.to_owned(), outcome.clone()));
-            match outcome == wanted {
-                true => Ok(()),
-                false => Err(format!("{check}: {outcome:?} instead of {wanted:?}")),
-            }
+            ensure!(outcome == wanted, "{check}: {outcome:?} instead of {wanted:?}");
+            Outcome::Ok(())
         };
 
         let mut kubelet = Kubelet::start(pod, &self.programs, &self.folder.join("log"))?;
@@ -145,15 +142,11 @@ impl Node {
             kubelet.tick()?;
             unready += u32::from(!kubelet.is_ready());
             let put = self.etcdctl(&["put", &format!("load/{}", writes % 100), "x"])?;
-            if !put.is_ok() {
-                return Err(format!("put: {}\n{}", put.text, kubelet.log_tail()));
-            }
+            ensure!(put.is_ok(), "put: {}\n{}", put.text, kubelet.log_tail());
             writes += 1;
             sleep(LOAD_INTERVAL);
         }
-        if writes == 0 {
-            return Err("there was no load".to_owned());
-        }
+        ensure!(writes != 0, "there was no load");
         let seen = format!("failed readiness checks: {unready}, restarts: {}", kubelet.restarts);
         expect("under load", seen, "failed readiness checks: 0, restarts: 0")?;
 
@@ -180,7 +173,7 @@ impl Node {
         Ok(outcomes)
     }
 
-    fn etcdctl(&self, words: &[&str]) -> Result<Output, String> {
+    fn etcdctl(&self, words: &[&str]) -> Outcome<Output> {
         let pki = Path::new(kubeadm::PKI);
         run_program(
             Command::new(self.programs.join("etcdctl"))

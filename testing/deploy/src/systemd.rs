@@ -4,6 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use support::failure::{During, Outcome};
+
 use crate::machine::{self, ADDRESS, Machine, NAME};
 use crate::options::Options;
 use crate::shell::{Output, wait_until};
@@ -15,30 +17,29 @@ const BACK_LIMIT: Duration = Duration::from_secs(90);
 
 const PKI: &str = "/etc/etcd/pki";
 
-pub fn run(options: &Options) -> Result<(), String> {
+pub fn run(options: &Options) -> Outcome {
     let unit = fs::read_to_string(options.root.join("deploy").join("etcd.service"));
-    let unit = unit.map_err(|error| format!("deploy/etcd.service: {error}"))?;
+    let unit = unit.during("deploy/etcd.service")?;
     let reference = options.peer("etcd 3.7.5", "3.7");
     compare(&in_machine(&reference, &unit)?, &in_machine(&options.ours(), &unit)?)
 }
 
-fn in_machine(side: &Side, unit: &str) -> Result<Transcript, String> {
+fn in_machine(side: &Side, unit: &str) -> Outcome<Transcript> {
     let mut transcript = Transcript::new(side.name);
     let host = Machine::boot(&side.programs, |root| install_files(root, unit))?;
     let mut member = Member { host };
     let steps: [Step; 7] =
         [shipped_unit, environment, restarts_and_signals, hardened, wrong_files, reboot, course_unit];
     for step in steps {
-        step(&mut member, &mut transcript)
-            .map_err(|error| format!("{}: {error}\n{}", side.name, member.journal()))?;
+        step(&mut member, &mut transcript).map_err(|error| member.host.with_journal(side.name, error))?;
     }
     Ok(transcript)
 }
 
-fn install_files(root: &Path, unit: &str) -> Result<(), String> {
+fn install_files(root: &Path, unit: &str) -> Outcome {
     let write = |name: &str, text: &str| {
         let path = root.join("etc").join(name);
-        fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))
+        fs::write(&path, text).during(path.display())
     };
     let pki = root.join("etc/etcd/pki");
     pki::write(&pki, &["127.0.0.1", ADDRESS, "localhost"])?;
@@ -63,37 +64,29 @@ fn course() -> String {
     )
 }
 
-type Step = fn(&mut Member, &mut Transcript) -> Result<(), String>;
+type Step = fn(&mut Member, &mut Transcript) -> Outcome;
 
 struct Member {
     host: Machine,
 }
 
 impl Member {
-    fn systemctl(&self, words: &[&str]) -> Result<Output, String> {
+    fn systemctl(&self, words: &[&str]) -> Outcome<Output> {
         self.host.run(&[&["systemctl"], words].concat())
     }
 
-    fn must(&self, words: &[&str]) -> Result<(), String> {
-        let ran = self.systemctl(words)?;
-        match ran.is_ok() {
-            true => Ok(()),
-            false => Err(format!("systemctl {words:?} ended with {}: {}", ran.code, ran.text)),
-        }
-    }
-
-    fn etcdctl(&self, words: &[&str]) -> Result<Output, String> {
+    fn etcdctl(&self, words: &[&str]) -> Outcome<Output> {
         let (ca, cert, key) = (file("ca.crt"), file("client.crt"), file("client.key"));
         let tls = ["--cacert", &ca, "--cert", &cert, "--key", &key];
         self.host.run(&[&["etcdctl", "--endpoints=https://127.0.0.1:2379"], &tls[..], words].concat())
     }
 
-    fn greeting(&self) -> Result<String, String> {
+    fn greeting(&self) -> Outcome<String> {
         Ok(self.etcdctl(&["get", "greeting", "--print-value-only"])?.line())
     }
 
     /// Returns properties of a unit in the requested order.
-    fn show(&self, unit: &str, properties: &[&str]) -> Result<String, String> {
+    fn show(&self, unit: &str, properties: &[&str]) -> Outcome<String> {
         let list = properties.join(",");
         let text = self.systemctl(&["show", unit, "--property", &list])?.text;
         let mut lines: Vec<&str> = text.lines().collect();
@@ -102,13 +95,8 @@ impl Member {
         Ok(lines.join(" "))
     }
 
-    fn journal(&self) -> String {
-        let text = self.host.run(&["journalctl", "--no-pager", "-o", "cat", "-n", "30"]);
-        text.map_or_else(|error| error, |ran| ran.text)
-    }
-
     /// Reports whether the unit's journal for the current boot contains `text`.
-    fn find_in_log(&self, unit: &str, text: &str) -> Result<&'static str, String> {
+    fn find_in_log(&self, unit: &str, text: &str) -> Outcome<&'static str> {
         // journald stores lines asynchronously.
         let found = wait_until("the line is in the journal", BACK_LIMIT, || {
             let journal = self.host.run(&["journalctl", "--no-pager", "-o", "cat", "-b", "-u", unit])?;
@@ -122,9 +110,9 @@ fn file(name: &str) -> String {
     format!("{PKI}/{name}")
 }
 
-fn shipped_unit(member: &mut Member, transcript: &mut Transcript) -> Result<(), String> {
-    member.must(&["enable", "etcd"])?;
-    member.must(&["start", "etcd"])?;
+fn shipped_unit(member: &mut Member, transcript: &mut Transcript) -> Outcome {
+    member.host.systemctl(&["enable", "etcd"])?;
+    member.host.systemctl(&["start", "etcd"])?;
     // Do not wait: the member must serve as soon as `systemctl start` returns.
     let health = member.etcdctl(&["endpoint", "health"])?;
     transcript.expect(
@@ -169,11 +157,11 @@ fn shipped_unit(member: &mut Member, transcript: &mut Transcript) -> Result<(), 
     transcript.expect("owner and mode of the data", owner.line(), "etcd 700")
 }
 
-fn environment(member: &mut Member, transcript: &mut Transcript) -> Result<(), String> {
+fn environment(member: &mut Member, transcript: &mut Transcript) -> Outcome {
     let path = member.host.root().join("etc/etcd/etcd.env");
-    let write = |text: &str| fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()));
+    let write = |text: &str| fs::write(&path, text).during(path.display());
     write("ETCD_QUOTA_BACKEND_BYTES=1234567890\nETCD_SNAPSHOT_COUNT=5000\n")?;
-    member.must(&["restart", "etcd"])?;
+    member.host.systemctl(&["restart", "etcd"])?;
     let metrics = member.host.run(&["curl", "-s", "http://127.0.0.1:2381/metrics"])?;
     let quota = metrics.text.lines().find_map(|line| line.strip_prefix("etcd_server_quota_backend_bytes "));
     // Compare the parsed value, because Go formats large numbers differently.
@@ -184,68 +172,66 @@ fn environment(member: &mut Member, transcript: &mut Transcript) -> Result<(), S
     transcript.expect("its use", logged, "logged")?;
 
     write("ETCD_DATA_DIR=/x\n")?;
-    member.must(&["stop", "etcd"])?;
+    member.host.systemctl(&["stop", "etcd"])?;
     restart_never(member)?;
     let start = member.systemctl(&["start", "etcd"])?;
     let state = member.show("etcd", &["ActiveState", "Result", "ExecMainStatus"])?;
     transcript.note("a flag and its variable at once", format!("exit code {}: {state}", start.code));
     let why = "conflicting environment variable is shadowed by corresponding command-line flag";
     transcript.expect("the reason", member.find_in_log("etcd", why)?, "logged")?;
-    fs::remove_file(&path).map_err(|error| error.to_string())?;
+    fs::remove_file(&path)?;
     restart_as_shipped(member)?;
-    member.must(&["start", "etcd"])
+    member.host.systemctl(&["start", "etcd"])
 }
 
 /// Disables restarts, so that the failed state can be inspected.
-fn restart_never(member: &Member) -> Result<(), String> {
+fn restart_never(member: &Member) -> Outcome {
     drop_in(member, "[Service]\nRestart=no\n")
 }
 
-fn drop_in(member: &Member, text: &str) -> Result<(), String> {
+fn drop_in(member: &Member, text: &str) -> Outcome {
     let folder = member.host.root().join("etc/systemd/system/etcd.service.d");
-    fs::create_dir_all(&folder)
-        .and_then(|()| fs::write(folder.join("test.conf"), text))
-        .map_err(|e| e.to_string())?;
-    member.must(&["daemon-reload"])
+    fs::create_dir_all(&folder).and_then(|()| fs::write(folder.join("test.conf"), text))?;
+    member.host.systemctl(&["daemon-reload"])
 }
 
-fn restart_as_shipped(member: &Member) -> Result<(), String> {
+fn restart_as_shipped(member: &Member) -> Outcome {
     let folder = member.host.root().join("etc/systemd/system/etcd.service.d");
-    fs::remove_dir_all(folder).map_err(|error| error.to_string())?;
-    member.must(&["daemon-reload"])?;
-    member.must(&["reset-failed"])
+    fs::remove_dir_all(folder)?;
+    member.host.systemctl(&["daemon-reload"])?;
+    member.host.systemctl(&["reset-failed"])
 }
 
-fn restarts_and_signals(member: &mut Member, transcript: &mut Transcript) -> Result<(), String> {
+fn restarts_and_signals(member: &mut Member, transcript: &mut Transcript) -> Outcome {
     let put = member.etcdctl(&["put", "greeting", "hello"])?;
     transcript.note("put", put.line());
-    member.must(&["restart", "etcd"])?;
+    member.host.systemctl(&["restart", "etcd"])?;
     transcript.expect("after a restart", member.greeting()?, "hello")?;
 
-    member.must(&["kill", "--signal=KILL", "etcd"])?;
+    member.host.systemctl(&["kill", "--signal=KILL", "etcd"])?;
     wait_until("the member comes back", BACK_LIMIT, || {
         let state = member.show("etcd", &["ActiveState", "NRestarts"])?;
         Ok((state == "ActiveState=active NRestarts=1").then_some(()))
     })?;
     transcript.expect("killed, and restarted by systemd", member.greeting()?, "hello")?;
 
-    member.must(&["stop", "etcd"])?;
+    member.host.systemctl(&["stop", "etcd"])?;
     let state = member.show("etcd", &["ActiveState", "Result", "ExecMainCode", "ExecMainStatus"])?;
     transcript.note("stopped", state);
-    member.must(&["start", "etcd"])?;
-    member.must(&["kill", "--signal=TERM", "etcd"])?;
+    member.host.systemctl(&["start", "etcd"])?;
+    member.host.systemctl(&["kill", "--signal=TERM", "etcd"])?;
     wait_until("SIGTERM ends the member", BACK_LIMIT, || {
         Ok(member.show("etcd", &["ActiveState"])?.ends_with("=inactive").then_some(()))
     })?;
     transcript.note("ended by SIGTERM", member.show("etcd", &["Result", "NRestarts", "ExecMainStatus"])?);
-    member.must(&["start", "etcd"])
+    member.host.systemctl(&["start", "etcd"])
 }
 
 /// Runs the member under the system call filter that `systemd-analyze security` recommends.
-fn hardened(member: &mut Member, transcript: &mut Transcript) -> Result<(), String> {
+fn hardened(member: &mut Member, transcript: &mut Transcript) -> Outcome {
     let filter = "SystemCallFilter=@system-service\nSystemCallFilter=~@privileged @resources";
     drop_in(member, &format!("[Service]\nRestart=no\n{filter}\nMemoryDenyWriteExecute=yes\n"))?;
-    member.must(&["restart", "etcd"])?;
+    member.host.systemctl(&["restart", "etcd"])?;
     for command in ["put filtered yes", "compaction --physical 3", "defrag", "endpoint hashkv"] {
         let ran = member.etcdctl(&command.split(' ').collect::<Vec<_>>())?;
         transcript.expect(
@@ -255,11 +241,11 @@ fn hardened(member: &mut Member, transcript: &mut Transcript) -> Result<(), Stri
         )?;
     }
     restart_as_shipped(member)?;
-    member.must(&["restart", "etcd"])
+    member.host.systemctl(&["restart", "etcd"])
 }
 
-fn wrong_files(member: &mut Member, transcript: &mut Transcript) -> Result<(), String> {
-    member.must(&["stop", "etcd"])?;
+fn wrong_files(member: &mut Member, transcript: &mut Transcript) -> Outcome {
+    member.host.systemctl(&["stop", "etcd"])?;
     for (what, variable, name, message) in [
         ("a missing certificate", "ETCD_CERT_FILE", "missing.crt", "missing.crt: no such file or directory"),
         ("a missing key", "ETCD_KEY_FILE", "missing.key", "missing.key: no such file or directory"),
@@ -289,19 +275,19 @@ fn wrong_files(member: &mut Member, transcript: &mut Transcript) -> Result<(), S
         transcript.expect("the reason", member.find_in_log("etcd", message)?, "logged")?;
     }
     restart_as_shipped(member)?;
-    member.must(&["start", "etcd"])
+    member.host.systemctl(&["start", "etcd"])
 }
 
-fn reboot(member: &mut Member, transcript: &mut Transcript) -> Result<(), String> {
+fn reboot(member: &mut Member, transcript: &mut Transcript) -> Outcome {
     member.host.reboot()?;
     let state = member.show("etcd", &["ActiveState", "NRestarts"])?;
     transcript.expect("the unit after a reboot", state, "ActiveState=active NRestarts=0")?;
     transcript.expect("the data after a reboot", member.greeting()?, "hello")?;
-    member.must(&["disable", "--now", "etcd"])
+    member.host.systemctl(&["disable", "--now", "etcd"])
 }
 
-fn course_unit(member: &mut Member, transcript: &mut Transcript) -> Result<(), String> {
-    member.must(&["start", "course"])?;
+fn course_unit(member: &mut Member, transcript: &mut Transcript) -> Outcome {
+    member.host.systemctl(&["start", "course"])?;
     let health = member.etcdctl(&["endpoint", "health"])?;
     let health = format!("exit code {}", health.code);
     transcript.expect("the course's unit: health when start returns", health, "exit code 0")?;
@@ -309,5 +295,5 @@ fn course_unit(member: &mut Member, transcript: &mut Transcript) -> Result<(), S
     let wanted = format!("https://{ADDRESS}:2379");
     let shown = if members.contains(&wanted) { wanted.clone() } else { members };
     transcript.expect("its member", shown, &wanted)?;
-    member.must(&["stop", "course"])
+    member.host.systemctl(&["stop", "course"])
 }

@@ -1,5 +1,8 @@
 //! Records and prints the outcome of each check.
 
+use support::ensure;
+use support::failure::Outcome;
+
 pub struct Transcript {
     pub side: &'static str,
     outcomes: Vec<(String, String)>,
@@ -20,13 +23,11 @@ impl Transcript {
 
     /// Records an outcome and fails unless it equals `wanted`. This catches a failure that both servers
     /// share.
-    pub fn expect(&mut self, check: &str, outcome: impl Into<String>, wanted: &str) -> Result<(), String> {
+    pub fn expect(&mut self, check: &str, outcome: impl Into<String>, wanted: &str) -> Outcome {
         let outcome = outcome.into();
         self.note(check, outcome.clone());
-        match outcome == wanted {
-            true => Ok(()),
-            false => Err(format!("{check}: {outcome:?} instead of {wanted:?}")),
-        }
+        ensure!(outcome == wanted, "{check}: {outcome:?} instead of {wanted:?}");
+        Ok(())
     }
 
     /// Prints a remark that is not compared.

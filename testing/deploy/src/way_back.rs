@@ -1,5 +1,7 @@
 //! The commands of `docs/switch/back.md`, which three suites share.
 
+use support::failure::Outcome;
+
 use crate::guide::Guide;
 
 pub struct WayBack {
@@ -13,7 +15,7 @@ pub struct WayBack {
 
 impl WayBack {
     /// Reads the guide. Fails if it has a block that no field holds.
-    pub fn read() -> Result<WayBack, String> {
+    pub fn read() -> Outcome<WayBack> {
         let guide = Guide::read("docs/switch/back.md")?;
         let script = |heading| guide.commands(heading).map(|blocks| blocks.concat());
         let way_back = WayBack {

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 use support::certificates::Credentials;
-use support::failure::{Outcome, fail};
+use support::ensure;
+use support::failure::Outcome;
 use support::http::{self, Response};
 
 /// The longest wait for an event, so that the reader of a watch can check for shutdown.
@@ -46,9 +47,7 @@ impl Identity {
     pub fn watch(&self, path: &str) -> Outcome<Watch> {
         let url = format!("https://{}{path}", self.address);
         let mut response = self.connect()?.open("GET", &url, &[("Accept", JSON)], b"")?;
-        if response.status != 200 {
-            return fail(format!("watch {path}: status {}", response.status));
-        }
+        ensure!(response.status == 200, "watch {path}: status {}", response.status);
         let (sender, receiver) = mpsc::channel();
         // Once the watch is dropped, the thread ends with the next event or timeout.
         std::thread::spawn(move || {

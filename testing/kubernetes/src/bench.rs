@@ -6,7 +6,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use support::failure::{During, Failure, Outcome, fail};
+use support::ensure;
+use support::failure::{During, Failure, Outcome};
 use support::process::Process;
 
 use crate::control_plane::ControlPlane;
@@ -136,9 +137,7 @@ impl Bench {
     pub fn show_refusal(&mut self, command_line: &str) -> Outcome {
         self.transcript.command(&format!("kubectl {command_line}"));
         let ran = self.kubectl(&words(command_line), None)?;
-        if ran.success {
-            return fail(format!("kubectl {command_line}: succeeded, but must not"));
-        }
+        ensure!(!ran.success, "kubectl {command_line}: succeeded, but must not");
         self.transcript.output(&format!("{}{}", ran.text(), ran.stderr));
         Ok(())
     }

@@ -15,6 +15,7 @@ mod options;
 mod pki;
 mod process;
 mod steps;
+mod threads;
 mod transcript;
 mod wait;
 
@@ -24,6 +25,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser;
+use support::ensure;
 use support::failure::{During, Outcome, fail};
 use support::member::Programs;
 use support::namespaces;
@@ -103,9 +105,7 @@ fn both(options: &Options) -> Outcome {
         return Ok(());
     }
     let differences = transcript::differences(&reference_record.lines, &our_record.lines);
-    if !differences.is_empty() {
-        return fail(format!("the transcripts differ\n{}", differences.join("\n")));
-    }
+    ensure!(differences.is_empty(), "the transcripts differ\n{}", differences.join("\n"));
     println!("the transcripts are equal: {}", options.out.display());
     Ok(())
 }
@@ -153,9 +153,7 @@ fn once(
             finish(run.transcript(), done, &mut record)
         }
     };
-    if wait::interrupted() {
-        return fail("interrupted");
-    }
+    ensure!(!wait::interrupted(), "interrupted");
     match &done {
         Ok(()) => remove_data(&folder),
         Err(_) => show_logs(&folder),

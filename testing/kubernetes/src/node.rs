@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -14,6 +14,7 @@ use support::failure::{During, Outcome, fail};
 
 use crate::api_client::{Client, Identity, Next};
 use crate::pki::Pki;
+use crate::threads::{self, lock};
 
 /// A kubelet renews its lease of 40 s every 10 s.
 const LEASE_RENEWAL: Duration = Duration::from_secs(10);
@@ -66,7 +67,7 @@ impl Drop for Nodes {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
-            crate::wait::join(thread);
+            threads::join(thread);
         }
     }
 }
@@ -231,11 +232,7 @@ impl Node {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn is_ready(node: &Value) -> bool {
+pub fn is_ready(node: &Value) -> bool {
     let conditions = node["status"]["conditions"].as_array();
     conditions.into_iter().flatten().any(|one| one["type"] == "Ready" && one["status"] == "True")
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use support::ensure;
 use support::failure::{During, Outcome, fail};
 use support::log::Capture;
 use support::process::{Process, Signal};
@@ -48,9 +49,7 @@ impl Ran {
 
     /// Returns stdout, or an error with stderr if the command failed.
     pub fn must(self, what: &str) -> Outcome<Vec<u8>> {
-        if !self.success {
-            return fail(format!("{what}: {}", self.stderr.trim()));
-        }
+        ensure!(self.success, "{what}: {}", self.stderr.trim());
         Ok(self.stdout)
     }
 }
@@ -78,9 +77,7 @@ pub fn run(command: &mut Command, input: Option<&[u8]>, limit: Duration) -> Outc
             if wait::interrupted() || started.elapsed() > limit {
                 let _ = child.kill();
                 let _ = child.wait();
-                if wait::interrupted() {
-                    return fail("interrupted");
-                }
+                ensure!(!wait::interrupted(), "interrupted");
                 return fail(format!("{program}: not done within {} s", limit.as_secs()));
             }
             std::thread::sleep(Duration::from_millis(5));

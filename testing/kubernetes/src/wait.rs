@@ -5,7 +5,8 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use support::failure::{During, Outcome, fail};
+use support::ensure;
+use support::failure::{During, Outcome};
 
 const POLL: Duration = Duration::from_millis(40);
 
@@ -33,12 +34,8 @@ pub fn until<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Resu
             Ok(value) => return Ok(value),
             Err(text) => text,
         };
-        if interrupted() {
-            return fail("interrupted");
-        }
-        if started.elapsed() > limit {
-            return fail(format!("{what}: not within {} s; last error: {last}", limit.as_secs()));
-        }
+        ensure!(!interrupted(), "interrupted");
+        ensure!(started.elapsed() <= limit, "{what}: not within {} s; last error: {last}", limit.as_secs());
         std::thread::sleep(POLL);
     }
 }
@@ -46,13 +43,4 @@ pub fn until<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Resu
 pub fn pause(time: Duration) -> Outcome {
     let started = Instant::now();
     until("a pause", Duration::MAX, || if started.elapsed() < time { Err(String::new()) } else { Ok(()) })
-}
-
-/// Waits for a thread and passes its panic on: a reader or watcher that died has stopped checking.
-pub fn join(thread: std::thread::JoinHandle<()>) {
-    if let Err(panic) = thread.join()
-        && !std::thread::panicking()
-    {
-        std::panic::resume_unwind(panic);
-    }
 }

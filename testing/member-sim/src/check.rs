@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use support::ensure;
 
 use crate::history::{Call, History, Outcome, Record};
 
@@ -36,9 +37,7 @@ fn check_values(history: &History, records: &[Record]) -> Result<(), String> {
             let Some(record) = calls.get(&put.value) else {
                 return Err(format!("revision {revision} holds {:?}, which no client wrote", put.value));
             };
-            if !seen.insert(&put.value) {
-                return Err(format!("{:?} was applied twice, again at {revision}", put.value));
-            }
+            ensure!(seen.insert(&put.value), "{:?} was applied twice, again at {revision}", put.value);
             if matches!(record.outcome, Outcome::Failed | Outcome::Compared { succeeded: false, .. }) {
                 return Err(format!("{record:?} failed but is in revision {revision}"));
             }
@@ -64,9 +63,7 @@ fn check_writes(history: &History, records: &[Record]) -> Result<(), String> {
         let changes = history.revisions.get(revision);
         let stored = changes.and_then(|changes| changes.iter().find(|change| change.key == *key));
         let stored_value = stored.map(|change| change.put.as_ref().map(|put| &put.value));
-        if stored_value != Some(value) {
-            return Err(format!("{record:?} is not in the history: there is {stored:?}"));
-        }
+        ensure!(stored_value == Some(value), "{record:?} is not in the history: there is {stored:?}");
     }
     Ok(())
 }
@@ -106,9 +103,7 @@ fn check_reads(history: &History, records: &[Record]) -> Result<(), String> {
             }
             _ => true,
         };
-        if !fits {
-            return Err(format!("{record:?} does not fit the state at {revision}"));
-        }
+        ensure!(fits, "{record:?} does not fit the state at {revision}");
     }
     Ok(())
 }

@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use support::failure::{Outcome, fail};
+use support::ensure;
+use support::failure::Outcome;
 
 use crate::beside_etcd::{Service, compare};
 use crate::evidence::{Condition, expect_parts, help_of};
@@ -80,9 +81,7 @@ fn first_member_lost(site: &Site) -> Outcome<Service> {
         a.start()?;
         help = a.exits(&[LOST, &["an earlier start"]].concat())?;
     }
-    if before.contains(&None) || files(&a) != before {
-        return fail("a refused start changed the member's files");
-    }
+    ensure!(!before.contains(&None) && files(&a) == before, "a refused start changed the member's files");
     b.shows(UNREACHABLE, &[&a.peer_url.to_string()])?;
     remedy::replace(&help, &mut a, &b)?;
     expect_parts(&a.run("etcdctl get key")?.stdout, &[VALUE])?;

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use support::ensure;
 use support::failure::{Outcome, fail};
 
 use crate::evidence::expect_parts;
@@ -51,9 +52,7 @@ fn move_data_away(help: &str, member: &mut Member) -> Outcome {
         "its data directory and any --wal-dir" => member.data_dir.clone(),
         path => member.dir.join(path),
     };
-    if !dir.starts_with(&member.data_dir) {
-        return fail(format!("{} is not in the data directory: {help}", dir.display()));
-    }
+    ensure!(dir.starts_with(&member.data_dir), "{} is not in the data directory: {help}", dir.display());
     Ok(fs::rename(dir, tempfile::tempdir_in(&member.dir)?.keep())?)
 }
 

@@ -4,6 +4,7 @@ use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
+use support::ensure;
 use support::failure::{Outcome, fail};
 
 use crate::beside_etcd::{Service, compare};
@@ -207,9 +208,7 @@ fn expect_refusal(member: &Member, line: &str) -> Outcome {
 
 fn expect_no_alarm(member: &Member) -> Outcome {
     let alarms = member.run("etcdctl alarm list")?.stdout;
-    if !alarms.is_empty() {
-        return fail(format!("unexpected alarms: {alarms}"));
-    }
+    ensure!(alarms.is_empty(), "unexpected alarms: {alarms}");
     expect_parts(&member.page("/health?serializable=true")?, &[r#""health":"true""#])
 }
 

@@ -18,6 +18,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use clap::Parser;
+use support::ensure;
 use support::failure::Outcome;
 use support::program::exit_code;
 use support::random::Rng;
@@ -76,12 +77,8 @@ async fn run(options: &Options) -> Result<(), String> {
         }
         seed += 1;
     }
-    if options.lies > 0 {
-        return Err(format!("{cuts} power cuts with ignored syncs, but no loss was detected"));
-    }
-    if cuts == 0 || writes == 0 {
-        return Err(format!("nothing was checked: {cuts} power cuts, {writes} verified writes"));
-    }
+    ensure!(options.lies == 0, "{cuts} power cuts with ignored syncs, but no loss was detected");
+    ensure!(cuts != 0 && writes != 0, "nothing was checked: {cuts} power cuts, {writes} verified writes");
     println!("{} clusters, {cuts} power cuts, {writes} writes, nothing lost", seed - options.seed);
     Ok(())
 }

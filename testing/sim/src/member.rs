@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use raft::{
-    ConfChangeV2, ConfState, Entry, EntryId, EntryKind, HardState, Index, MemoryStorage, Message, NodeId,
-    Persist, PersistAck, RawNode, ReadState, Snapshot, Storage, Synced, Term,
+    ConfChangeV2, ConfState, Entry, EntryId, HardState, Index, MemoryStorage, Message, NodeId, Persist,
+    PersistAck, RawNode, ReadState, Snapshot, Storage, Synced, Term,
 };
 use support::random::Rng;
 
@@ -418,9 +418,4 @@ fn decode_machine(snapshot: &Snapshot) -> Machine {
 /// Returns whether the application rejects this configuration change. The result is the same on all members.
 fn is_refused(entry: &Entry) -> bool {
     fold_hash(entry.index.0, &entry.data).is_multiple_of(3)
-}
-
-/// Returns whether a client proposed the entry.
-pub fn is_payload(entry: &Entry) -> bool {
-    entry.kind == EntryKind::Normal && !entry.data.is_empty()
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub struct Failure(pub String);
 
 pub type Outcome<T = ()> = Result<T, Failure>;
@@ -28,6 +28,17 @@ impl From<Failure> for String {
 /// Returns an error with the message `text`.
 pub fn fail<T>(text: impl Into<String>) -> Outcome<T> {
     Err(Failure(text.into()))
+}
+
+/// Returns early with the formatted message as an error, unless the condition holds.
+#[macro_export]
+macro_rules! ensure {
+    ($condition:expr, $($message:tt)+) => {
+        let holds: bool = $condition;
+        if !holds {
+            return Err($crate::failure::Failure(format!($($message)+)).into());
+        }
+    };
 }
 
 /// Prefixes an error with the action that failed.

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use support::failure::{During, Failure};
+use support::failure::{During, OrFail, Outcome};
 
 const ROOT: &str = "/sys/fs/cgroup";
 
@@ -17,7 +17,7 @@ pub struct Cgroup {
 
 impl Cgroup {
     /// Creates a cgroup without swap, as close below this process's own as the kernel allows.
-    pub fn create(limit_bytes: u64) -> Result<Cgroup, Failure> {
+    pub fn create(limit_bytes: u64) -> Outcome<Cgroup> {
         let groups = fs::read_to_string("/proc/self/cgroup")?;
         let own = |controller| groups.lines().find_map(|line| Some(line.split_once(controller)?.1));
         let (parent, [limit, swap, events]) = match own(":memory:/") {
@@ -30,7 +30,7 @@ impl Cgroup {
                 ["memory.max", "memory.swap.max", "memory.events"],
             ),
         };
-        let parent = parent.ok_or_else(|| Failure(format!("no memory controller is available in {ROOT}")))?;
+        let parent = parent.or_fail(format!("no memory controller is available in {ROOT}"))?;
         let folder = parent.join(format!("etcd-bench-{}", std::process::id()));
         fs::create_dir(&folder).during(format!("create {}, which needs root", folder.display()))?;
         let cgroup = Cgroup { folder, events };
@@ -42,7 +42,7 @@ impl Cgroup {
     }
 
     /// Writes a script that runs `program` inside the cgroup, so that the program sees the limit at its start.
-    pub fn launcher(&self, program: &Path, home: &Path) -> Result<PathBuf, Failure> {
+    pub fn launcher(&self, program: &Path, home: &Path) -> Outcome<PathBuf> {
         let quote = |path: &Path| format!("'{}'", path.display().to_string().replace('\'', r"'\''"));
         let (processes, program) =
             (quote(&self.folder.join("cgroup.procs")), quote(&std::path::absolute(program)?));
@@ -52,7 +52,7 @@ impl Cgroup {
         Ok(script)
     }
 
-    pub fn has_killed(&self) -> Result<bool, Failure> {
+    pub fn has_killed(&self) -> Outcome<bool> {
         let events = fs::read_to_string(self.folder.join(self.events))?;
         Ok(events.lines().filter_map(|line| line.strip_prefix("oom_kill ")).any(|count| count != "0"))
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 use proto::etcdserverpb as pb;
-use support::failure::{Failure, fail};
+use support::failure::{Failure, Outcome, fail};
 
 use self::cgroup::Cgroup;
 use self::timeline::{STEP, Timeline};
@@ -38,11 +38,11 @@ const KILLED: &str = "killed for lack of memory";
 const MEMORY_SERIES: &str = "MiB";
 const P99_SERIES: &str = "p99";
 
-pub fn run(plan: &Plan, home: &Path) -> Result<Run, Failure> {
+pub fn run(plan: &Plan, home: &Path) -> Outcome<Run> {
     plan.programs.iter().map(|program| measure(program, plan, crate::new_home(home)?.path())).collect()
 }
 
-fn measure(program: &Path, plan: &Plan, home: &Path) -> Result<Figures, Failure> {
+fn measure(program: &Path, plan: &Plan, home: &Path) -> Outcome<Figures> {
     let cgroup = match Cgroup::create(LIMIT_MIB << 20) {
         Err(Failure(reason)) if plan.size == Size::Smoke => {
             eprintln!("SKIPPED: the memory limit of {ROW}: {reason}");
@@ -97,7 +97,7 @@ struct Lists {
 
 impl Lists {
     /// Lists all pods once per connection. The counts stay valid if this fails.
-    fn run(&mut self, mut pool: Pool, pods: u64) -> Result<(), Failure> {
+    fn run(&mut self, mut pool: Pool, pods: u64) -> Outcome {
         let (key, range_end) = ("/registry/pods/".into(), "/registry/pods0".into());
         let request = pb::RangeRequest { key, range_end, ..Default::default() }.encode_to_vec();
         let started = Instant::now();

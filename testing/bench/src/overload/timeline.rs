@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use proto::etcdserverpb as pb;
-use support::failure::Failure;
+use support::failure::Outcome;
 
 use crate::histogram::Histogram;
 use crate::http2::{Event, Keep};
@@ -38,7 +38,7 @@ fn due_at(call: usize) -> Duration {
 }
 
 impl Timeline {
-    pub fn prepare(server: &Server) -> Result<Timeline, Failure> {
+    pub fn prepare(server: &Server) -> Outcome<Timeline> {
         let lease: pb::LeaseGrantResponse =
             server.call(LEASE_GRANT, &pb::LeaseGrantRequest { ttl: 600, id: 0 })?;
         Ok(Timeline {
@@ -54,7 +54,7 @@ impl Timeline {
     }
 
     /// Records until `is_done`. The recording stays valid if this fails.
-    pub fn record(&mut self, server: &Server, is_done: impl Fn() -> bool) -> Result<(), Failure> {
+    pub fn record(&mut self, server: &Server, is_done: impl Fn() -> bool) -> Outcome {
         let (started, mut sample_at) = (Instant::now(), Duration::ZERO);
         while !is_done() {
             if self.now >= sample_at {
@@ -95,7 +95,7 @@ impl Timeline {
         self.pending += 1;
     }
 
-    fn receive(&mut self, started: Instant, until: Duration) -> Result<(), Failure> {
+    fn receive(&mut self, started: Instant, until: Duration) -> Outcome {
         let turn = self.pool.turn_within(until.saturating_sub(started.elapsed()), |_, event| {
             if let Event::End { client: call, bytes, .. } = event {
                 self.answered_at[call] = Some(started.elapsed());

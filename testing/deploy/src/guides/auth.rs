@@ -1,11 +1,13 @@
 //! Follows `docs/auth.md` on the three masters.
 
+use support::failure::Outcome;
+
 use super::cluster::Cluster;
 use crate::guide::Guide;
 
 const AS_APP: &str = "ETCDCTL_CERT=pki/app/client.crt ETCDCTL_KEY=pki/app/client.key";
 
-pub fn run(cluster: &Cluster) -> Result<(), String> {
+pub fn run(cluster: &Cluster) -> Outcome {
     let guide = Guide::read("docs/auth.md")?;
     let [turn_on] = guide.steps("Turn it on")?;
     let [reset] = guide.steps("A forgotten root password")?;

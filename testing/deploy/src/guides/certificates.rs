@@ -1,12 +1,14 @@
 //! Tests `deploy/certificates.sh`, and the procedures in `docs/operations.md` that change certificates.
 
+use support::failure::Outcome;
+
 use super::cluster::Cluster;
 use super::host::Host;
 use crate::guide::Guide;
 
 const MEMBER_PID: &str = "$(systemctl show etcd --property MainPID --value)";
 
-pub fn script(host: &Host) -> Result<(), String> {
+pub fn script(host: &Host) -> Outcome {
     for arguments in ["", "pki", "pki a=", "pki =b", "pki ../a"] {
         host.fails(&format!("deploy/certificates.sh {arguments}"), "Usage:")?;
     }
@@ -25,7 +27,7 @@ pub fn script(host: &Host) -> Result<(), String> {
     host.run("diff -r before pki")
 }
 
-pub fn renew(cluster: &Cluster, guide: &Guide) -> Result<(), String> {
+pub fn renew(cluster: &Cluster, guide: &Guide) -> Outcome {
     let [issue, install] = guide.steps("Renew certificates")?;
     cluster.on_all(&format!("export PID={MEMBER_PID}"))?;
     for (issue, condition) in [(format!("DAYS=1 {issue}"), 1), (issue, 0)] {
@@ -44,7 +46,7 @@ pub fn renew(cluster: &Cluster, guide: &Guide) -> Result<(), String> {
     cluster.on_all(&format!("test $PID = {MEMBER_PID}"))
 }
 
-pub fn replace_ca(cluster: &Cluster, guide: &Guide) -> Result<(), String> {
+pub fn replace_ca(cluster: &Cluster, guide: &Guide) -> Outcome {
     let [issue, trust_both, present, trust_new] = guide.steps("Replace the CA")?;
     let request_with = |pki| {
         format!(

@@ -1,5 +1,7 @@
 //! Follows `docs/cluster.md` on three masters and a workstation.
 
+use support::failure::Outcome;
+
 use super::concurrently;
 use super::host::Host;
 use crate::guide::Guide;
@@ -14,7 +16,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn set_up(options: &Options) -> Result<Cluster, String> {
+    pub fn set_up(options: &Options) -> Outcome<Cluster> {
         let guide = Guide::read("docs/cluster.md")?;
         let [certificates] = guide.steps("Create the certificates")?;
         let [install] = guide.steps("Install the service")?;
@@ -52,7 +54,7 @@ impl Cluster {
     }
 
     /// Runs `script` on the workstation, and copies each master's certificates to it.
-    pub fn issue_certificates(&self, script: &str) -> Result<(), String> {
+    pub fn issue_certificates(&self, script: &str) -> Outcome {
         self.workstation.run(script)?;
         self.masters.iter().try_for_each(|master| {
             let folder = format!("pki/{}", master.name);
@@ -62,12 +64,12 @@ impl Cluster {
     }
 
     /// Runs `script` on all masters at once.
-    pub fn on_all(&self, script: &str) -> Result<(), String> {
+    pub fn on_all(&self, script: &str) -> Outcome {
         concurrently(&self.masters, |master| master.run(script))
     }
 
     /// Runs `script` on one master at a time, and waits for a healthy cluster after each.
-    pub fn in_turn(&self, script: &str) -> Result<(), String> {
+    pub fn in_turn(&self, script: &str) -> Outcome {
         self.masters.iter().try_for_each(|master| {
             master.run(script)?;
             master.wait_for("etcdctl endpoint health --cluster")
@@ -75,7 +77,7 @@ impl Cluster {
     }
 
     /// Checks that each master is one of three voters, accepts a write, and has `greeting` under that key.
-    pub fn check_whole(&self, greeting: &str) -> Result<(), String> {
+    pub fn check_whole(&self, greeting: &str) -> Outcome {
         self.masters.iter().try_for_each(|master| {
             master.wait_for("etcdctl put probe $NAME")?;
             master.wait_for("test $(etcdctl member list | grep -c ', started, .*, false$') = 3")?;

@@ -2,6 +2,8 @@
 //!
 //! The link `/opt/etcd` stands in for the image setting.
 
+use support::failure::Outcome;
+
 use super::host::Host;
 use crate::guide::Guide;
 use crate::options::Options;
@@ -10,7 +12,7 @@ use crate::way_back::WayBack;
 const ETCD: &str = "/root/etcd-3.6";
 const KELSON: &str = "/usr/local/bin/etcd";
 
-pub fn run(options: &Options, distribution: &'static str) -> Result<(), String> {
+pub fn run(options: &Options, distribution: &'static str) -> Outcome {
     let guide = Guide::read(format!("docs/switch/{distribution}.md"))?;
     let [check] = guide.steps("Check")?;
     let [verify] = guide.steps("Switch")?;

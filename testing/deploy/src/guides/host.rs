@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use support::ensure;
+use support::failure::{Failure, OrFail, Outcome, fail};
+
 use crate::machine::Machine;
 use crate::options::Options;
 use crate::shell::{Output, succeed, wait_until};
@@ -26,11 +29,11 @@ pub struct Host {
 
 impl Host {
     /// Boots a machine that has our programs and a copy of `deploy/`, but no user `etcd`.
-    pub fn boot(options: &Options, name: &'static str) -> Result<Host, String> {
+    pub fn boot(options: &Options, name: &'static str) -> Outcome<Host> {
         let machine = Machine::boot(&options.ours, |root| {
             fs::create_dir(root.join("root"))
                 .and_then(|()| fs::write(root.join("root/.variables"), ""))
-                .map_err(|error| error.to_string())
+                .map_err(Failure::from)
         })?;
         let host = Host { name, machine };
         host.receive(&options.root.join("deploy"), "deploy")?;
@@ -44,13 +47,14 @@ impl Host {
     }
 
     /// Copies a file or folder into the shell's directory.
-    pub fn receive(&self, source: &Path, name: &str) -> Result<(), String> {
+    pub fn receive(&self, source: &Path, name: &str) -> Outcome {
         succeed(Command::new("cp").arg("-rLT").arg(source).arg(self.path(name))).map(drop)
     }
 
     /// Links this host's `eth0` to the bridge `lan` of `hub`.
-    pub fn connect(&self, hub: &Host, address: &str) -> Result<(), String> {
-        let pid = |host: &Host| host.machine.leader().map(|pid| pid.to_string()).ok_or("the machine is down");
+    pub fn connect(&self, hub: &Host, address: &str) -> Outcome {
+        let pid =
+            |host: &Host| host.machine.leader().map(|pid| pid.to_string()).or_fail("the machine is down");
         let link = ["link", "add", self.name, "type", "veth", "peer", "name", "eth0", "netns", &pid(self)?];
         succeed(Command::new("nsenter").args(["--net", "--target", &pid(hub)?, "ip"]).args(link))?;
         hub.run(&format!("ip link set {} master lan up", self.name))?;
@@ -58,60 +62,53 @@ impl Host {
     }
 
     /// Runs a script that must succeed.
-    pub fn run(&self, script: &str) -> Result<(), String> {
+    pub fn run(&self, script: &str) -> Outcome {
         self.output(script).map(drop)
     }
 
     /// Runs a script that must succeed, and returns its stdout and stderr.
-    pub fn output(&self, script: &str) -> Result<String, String> {
+    pub fn output(&self, script: &str) -> Outcome<String> {
         self.require(script, "success", Output::is_ok)
     }
 
     /// Runs a script that must succeed and print `text`.
-    pub fn prints(&self, script: &str, text: &str) -> Result<(), String> {
+    pub fn prints(&self, script: &str, text: &str) -> Outcome {
         self.require(script, text, |ran| ran.is_ok() && ran.text.contains(text)).map(drop)
     }
 
     /// Runs a script that must fail and print `error`.
-    pub fn fails(&self, script: &str, error: &str) -> Result<(), String> {
+    pub fn fails(&self, script: &str, error: &str) -> Outcome {
         self.require(script, error, |ran| !ran.is_ok() && ran.text.contains(error)).map(drop)
     }
 
     /// Repeats a script until it succeeds.
-    pub fn wait_for(&self, script: &str) -> Result<(), String> {
+    pub fn wait_for(&self, script: &str) -> Outcome {
         self.retry_on(script, &[""])
     }
 
     /// Repeats a script until it succeeds. Fails at once on output that contains none of `errors`.
-    pub fn retry_on(&self, script: &str, errors: &[&str]) -> Result<(), String> {
+    pub fn retry_on(&self, script: &str, errors: &[&str]) -> Outcome {
         let mut last = String::new();
         let outcome = wait_until("success", WAIT_LIMIT, || {
             let ran = self.execute(script)?;
             last.clone_from(&ran.text);
-            match ran.is_ok() || errors.iter().any(|error| last.contains(error)) {
-                true => Ok(ran.is_ok().then_some(())),
-                false => Err("unexpected error".to_owned()),
-            }
+            ensure!(ran.is_ok() || errors.iter().any(|error| last.contains(error)), "unexpected error");
+            Ok(ran.is_ok().then_some(()))
         });
-        outcome.map_err(|error| self.report(script, &error, &last))
+        outcome.map_err(|error| Failure(self.report(script, &error.0, &last)))
     }
 
-    fn require(
-        &self,
-        script: &str,
-        wanted: &str,
-        is_good: impl Fn(&Output) -> bool,
-    ) -> Result<String, String> {
+    fn require(&self, script: &str, wanted: &str, is_good: impl Fn(&Output) -> bool) -> Outcome<String> {
         let ran = self.execute(script)?;
         match is_good(&ran) {
             true => Ok(ran.text),
             false => {
-                Err(self.report(script, &format!("exit code {}, wanted {wanted:?}", ran.code), &ran.text))
+                fail(self.report(script, &format!("exit code {}, wanted {wanted:?}", ran.code), &ran.text))
             }
         }
     }
 
-    fn execute(&self, script: &str) -> Result<Output, String> {
+    fn execute(&self, script: &str) -> Outcome<Output> {
         self.machine.run(&[
             "env",
             "-i",
@@ -126,7 +123,7 @@ impl Host {
 
     fn report(&self, script: &str, problem: &str, output: &str) -> String {
         let journal = self.machine.run(&["journalctl", "--no-pager", "-o", "cat", "-n", "10", "-u", "etcd"]);
-        let journal = journal.map_or_else(|error| error, |ran| ran.text);
+        let journal = journal.map_or_else(String::from, |ran| ran.text);
         format!("{}: {problem}\n{script}\n-- output\n{output}-- journal\n{journal}", self.name)
     }
 }

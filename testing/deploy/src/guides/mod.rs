@@ -16,16 +16,17 @@ use crate::options::Options;
 use cluster::Cluster;
 use host::Host;
 use monitoring::Prometheus;
+use support::failure::{During, Outcome, fail};
 
-type Part = fn(&Options) -> Result<(), String>;
+type Part = fn(&Options) -> Outcome;
 
-pub fn run(options: &Options) -> Result<(), String> {
+pub fn run(options: &Options) -> Outcome {
     // Most of the time is spent waiting, so the parts run concurrently.
     let parts: [Part; 2] = [three_masters, single_machines];
     concurrently(&parts, |part| part(options))
 }
 
-fn single_machines(options: &Options) -> Result<(), String> {
+fn single_machines(options: &Options) -> Outcome {
     let host = Host::boot(options, "single")?;
     check("the quick start", quickstart::run(&host))?;
     check("the certificate script", certificates::script(&host))?;
@@ -34,7 +35,7 @@ fn single_machines(options: &Options) -> Result<(), String> {
     check("Talos's member switches and goes back", distributions::run(options, "talos"))
 }
 
-fn three_masters(options: &Options) -> Result<(), String> {
+fn three_masters(options: &Options) -> Outcome {
     let cluster = &check("three masters with TLS", Cluster::set_up(options))?;
     let prometheus = check("no alert on a healthy cluster", Prometheus::start(cluster))?;
     let guide = &Guide::read("docs/operations.md")?;
@@ -51,18 +52,19 @@ fn three_masters(options: &Options) -> Result<(), String> {
 }
 
 /// Prints the name of a check that passed, or adds the name to its error.
-fn check<T>(name: &str, outcome: Result<T, String>) -> Result<T, String> {
-    outcome.inspect(|_| println!("   {name}: good")).map_err(|error| format!("{name}: {error}"))
+fn check<T>(name: &str, outcome: Outcome<T>) -> Outcome<T> {
+    outcome.inspect(|_| println!("   {name}: good")).during(name)
 }
 
 /// Runs `action` on a thread for each item, and joins all errors.
-fn concurrently<T: Sync>(
-    items: &[T],
-    action: impl Fn(&T) -> Result<(), String> + Sync,
-) -> Result<(), String> {
+fn concurrently<T: Sync>(items: &[T], action: impl Fn(&T) -> Outcome + Sync) -> Outcome {
     let errors: Vec<String> = thread::scope(|scope| {
         let threads: Vec<_> = items.iter().map(|item| scope.spawn(|| action(item))).collect();
-        threads.into_iter().filter_map(|thread| thread.join().expect("a check panicked").err()).collect()
+        threads
+            .into_iter()
+            .filter_map(|thread| thread.join().expect("a check panicked").err())
+            .map(String::from)
+            .collect()
     });
-    if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
+    if errors.is_empty() { Ok(()) } else { fail(errors.join("\n")) }
 }

@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use support::failure::Outcome;
+
 use super::cluster::Cluster;
 use super::host::Host;
 use crate::guide::Guide;
@@ -12,7 +14,7 @@ const API: &str = "http://127.0.0.1:9090/api/v1";
 const DASHBOARD: &str = "deploy/monitoring/dashboard.json";
 
 /// Runs the rules on prepared series, which cover the minutes that most alerts wait.
-pub fn unit_tests(options: &Options) -> Result<(), String> {
+pub fn unit_tests(options: &Options) -> Outcome {
     let tests = options.root.join("testing/deploy/alerts.yml");
     succeed(Command::new("promtool").args(["test", "rules"]).arg(tests)).map(drop)
 }
@@ -23,7 +25,7 @@ pub struct Prometheus<'a> {
 
 impl Prometheus<'_> {
     /// Starts Prometheus on the workstation, and checks that no alert is pending or firing.
-    pub fn start(cluster: &Cluster) -> Result<Prometheus<'_>, String> {
+    pub fn start(cluster: &Cluster) -> Outcome<Prometheus<'_>> {
         let guide = Guide::read("docs/monitoring.md")?;
         let [expose] = guide.steps("Expose the metrics")?;
         let [start] = guide.steps("Run Prometheus")?;
@@ -42,14 +44,14 @@ impl Prometheus<'_> {
     }
 
     /// Waits until `query` returns a series.
-    pub fn wait_for(&self, query: &str) -> Result<(), String> {
+    pub fn wait_for(&self, query: &str) -> Outcome {
         self.host.wait_for(&format!(
             "curl -sS {API}/query --data-urlencode 'query={query}' | jq -e '., (.data.result | length > 0)'"
         ))
     }
 
     /// Checks that every rule and panel finds data, and stops Prometheus.
-    pub fn check_queries(self) -> Result<(), String> {
+    pub fn check_queries(self) -> Outcome {
         let rules = format!("curl -sS {API}/rules | jq -er '.data.groups[].rules'");
         self.host.run(&format!(r#"{rules} | jq -e 'all(.health == "ok")'"#))?;
         for rule in self.host.output(&format!("{rules} | jq -er '.[].query'"))?.lines() {

@@ -1,5 +1,7 @@
 //! Causes the troubles in `docs/operations.md`, and cures them with its commands.
 
+use support::failure::{OrFail, Outcome};
+
 use super::cluster::Cluster;
 use super::host::Host;
 use super::monitoring::Prometheus;
@@ -10,7 +12,7 @@ const TOO_EARLY: &[&str] = &["unhealthy cluster", "in sync with leader"];
 
 const CRASH: &str = "systemctl kill --kill-who=main --signal=KILL etcd; systemctl stop etcd";
 
-pub fn full_quota(cluster: &Cluster, guide: &Guide, prometheus: &Prometheus) -> Result<(), String> {
+pub fn full_quota(cluster: &Cluster, guide: &Guide, prometheus: &Prometheus) -> Outcome {
     let [cure] = guide.steps("A full quota")?;
     let master = &cluster.masters[0];
     let fill = "for _ in {1..500}; do head -c 500000 /dev/zero | etcdctl put filler; done";
@@ -26,7 +28,7 @@ pub fn full_quota(cluster: &Cluster, guide: &Guide, prometheus: &Prometheus) -> 
     prometheus.wait_for(r#"absent(ALERTS{alertname=~"KelsonReadOnly|EtcdQuotaNearlyFull"})"#)
 }
 
-pub fn rolling_changes(cluster: &Cluster, guide: &Guide) -> Result<(), String> {
+pub fn rolling_changes(cluster: &Cluster, guide: &Guide) -> Outcome {
     let [raise] = guide.steps("Raise the quota")?;
     cluster.in_turn(&raise)?;
     cluster.on_all("etcdctl endpoint status -w json | jq -e '.[0].Status.dbSizeQuota == 8589934592'")?;
@@ -35,7 +37,7 @@ pub fn rolling_changes(cluster: &Cluster, guide: &Guide) -> Result<(), String> {
     cluster.check_whole("hello")
 }
 
-pub fn lost_member(cluster: &Cluster, guide: &Guide) -> Result<(), String> {
+pub fn lost_member(cluster: &Cluster, guide: &Guide) -> Outcome {
     let [remove] = guide.steps("Replace a member")?;
     let [healthy, _, damaged] = &cluster.masters;
     damage(damaged)?;
@@ -50,19 +52,19 @@ pub fn lost_member(cluster: &Cluster, guide: &Guide) -> Result<(), String> {
     cluster.check_whole("two-left")
 }
 
-fn damage(master: &Host) -> Result<(), String> {
+fn damage(master: &Host) -> Outcome {
     master.run(&format!("{CRASH}; shred -n 1 -s 64K /var/lib/etcd/member/{{snap/db,wal/*.wal}}"))?;
     master.fails("systemctl start etcd", "failed")
 }
 
 /// Runs the commands in the damaged member's last fatal line, which must have the effect of the guide's commands.
-fn replace_as_printed(damaged: &Host, healthy: &Host) -> Result<(), String> {
+fn replace_as_printed(damaged: &Host, healthy: &Host) -> Outcome {
     let read_help = r#"journalctl -o cat -u etcd | grep '"level":"fatal"' | tail -n 1 | jq -r .help"#;
     damaged.wait_for(read_help)?;
     let help = damaged.output(read_help)?;
     let clause = |start: &str| {
-        let rest = help.find(start).map(|at| &help[at..]).ok_or(format!("no {start:?} in: {help}"))?;
-        Ok::<_, String>([", ", ". "].iter().fold(rest, |text, mark| text.split(mark).next().unwrap_or(text)))
+        let rest = help.find(start).map(|at| &help[at..]).or_fail(format!("no {start:?} in: {help}"))?;
+        Outcome::Ok([", ", ". "].iter().fold(rest, |text, mark| text.split(mark).next().unwrap_or(text)))
     };
     let id = r#""$(etcdctl member list | grep -F //10.0.0.13:2380 | cut -d, -f1)""#;
     healthy.retry_on(&clause("etcdctl member remove")?.replace("ID", id), TOO_EARLY)?;
@@ -77,7 +79,7 @@ fn replace_as_printed(damaged: &Host, healthy: &Host) -> Result<(), String> {
     healthy.retry_on(&clause("etcdctl member promote")?.replace("ID", id), TOO_EARLY)
 }
 
-pub fn lost_majority(cluster: &Cluster, guide: &Guide) -> Result<(), String> {
+pub fn lost_majority(cluster: &Cluster, guide: &Guide) -> Outcome {
     let [inspect, force] = guide.steps("Recover from a lost majority")?;
     let [survivor, lost @ ..] = &cluster.masters;
     survivor.run("etcdctl put greeting survived")?;
@@ -92,11 +94,11 @@ pub fn lost_majority(cluster: &Cluster, guide: &Guide) -> Result<(), String> {
     cluster.check_whole("survived")
 }
 
-fn add_member(master: &Host, guide: &Guide) -> Result<(), String> {
+fn add_member(master: &Host, guide: &Guide) -> Outcome {
     guide.commands("Add a member")?.iter().try_for_each(|step| master.retry_on(step, TOO_EARLY))
 }
 
-pub fn backup_and_restore(cluster: &Cluster, guide: &Guide) -> Result<(), String> {
+pub fn backup_and_restore(cluster: &Cluster, guide: &Guide) -> Outcome {
     let [save] = guide.steps("Back up")?;
     let [pipe] = guide.steps("Through a pipe")?;
     let [first, others @ ..] = &cluster.masters;

@@ -1,9 +1,11 @@
 //! Follows `docs/quickstart.md`, and compares the output with the guide's.
 
+use support::failure::Outcome;
+
 use super::host::Host;
 use crate::guide::Guide;
 
-pub fn run(host: &Host) -> Result<(), String> {
+pub fn run(host: &Host) -> Outcome {
     let guide = Guide::read("docs/quickstart.md")?;
     let [start] = guide.steps("Start a member")?;
     host.prints(&start, "is healthy")?;

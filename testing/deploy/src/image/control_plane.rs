@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use support::failure::Outcome;
 use support::log::Capture;
 use support::process::Process;
 
@@ -12,16 +13,16 @@ use crate::{kubeadm, pod};
 const OLD_TAG: &str = "3.6.17-0";
 
 /// Starts containerd. Its state and socket have their usual paths, in the node's private `/run`.
-pub fn start_containerd() -> Result<Process, String> {
+pub fn start_containerd() -> Outcome<Process> {
     // This plugin would create a folder in the host's `/opt`.
     write("containerd.toml", "version = 2\ndisabled_plugins = ['io.containerd.internal.v1.opt']\n")?;
-    let root = std::path::absolute("containerd").map_err(|error| error.to_string())?;
+    let root = std::path::absolute("containerd")?;
     let mut command = Command::new("containerd");
     start("containerd", command.args(["--config=containerd.toml", "--root"]).arg(root), "ctr version")
 }
 
 /// Writes the node's certificates and manifests, and imports the image of `old_etcd` that the manifest names.
-pub fn prepare(old_etcd: &str) -> Result<(), String> {
+pub fn prepare(old_etcd: &str) -> Outcome {
     let config = kubeadm::config(Path::new("."))?;
     // RSA keys take many seconds to generate.
     sh(&format!("echo 'encryptionAlgorithm: ECDSA-P256' >> {config}"))?;
@@ -40,7 +41,7 @@ pub fn prepare(old_etcd: &str) -> Result<(), String> {
 }
 
 /// Runs the command of kube-apiserver's manifest as a plain process, and uploads kubeadm's configuration.
-pub fn start_apiserver() -> Result<Process, String> {
+pub fn start_apiserver() -> Outcome<Process> {
     let pod = pod::read(Path::new("/etc/kubernetes/manifests/kube-apiserver.yaml"))?;
     sh("until curl -sf http://127.0.0.1:2381/readyz; do sleep 0.2; done")?;
     let ready = "kubectl --kubeconfig /etc/kubernetes/admin.conf get --raw /readyz";
@@ -50,7 +51,7 @@ pub fn start_apiserver() -> Result<Process, String> {
 }
 
 /// Starts a server and waits until the shell command `ready` succeeds.
-fn start(name: &str, command: &mut Command, ready: &str) -> Result<Process, String> {
+fn start(name: &str, command: &mut Command, ready: &str) -> Outcome<Process> {
     let mut server =
         Process::start(name, command, &Path::new(name).with_extension("log"), Capture::AppendAll)?;
     server.wait_until("readiness", WAIT, |_| sh(ready).is_ok())?;

@@ -4,6 +4,9 @@ use std::path::Path;
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
+use support::ensure;
+use support::failure::{OrFail, Outcome};
+
 use crate::kubeadm::MANIFEST;
 use crate::pod::{self, Pod};
 use crate::runner::Kubelet;
@@ -11,17 +14,17 @@ use crate::runner::Kubelet;
 const TICK: Duration = Duration::from_millis(200);
 
 /// Keeps the pod running until `work` returns. Fails if a container exits by itself or fails its probes.
-pub fn run_during(container: &str, work: impl FnOnce() -> Result<(), String> + Send) -> Result<(), String> {
+pub fn run_during(container: &str, work: impl FnOnce() -> Outcome + Send) -> Outcome {
     scope(|scope| {
         let work = scope.spawn(work);
         while !work.is_finished() {
             run_one_image(container, || work.is_finished())?;
         }
-        work.join().map_err(|_| "the checks panicked")?
+        work.join().ok().or_fail("the checks panicked")?
     })
 }
 
-fn run_one_image(container: &str, is_done: impl Fn() -> bool) -> Result<(), String> {
+fn run_one_image(container: &str, is_done: impl Fn() -> bool) -> Outcome {
     let read = || pod::read(Path::new(MANIFEST));
     let pod = read()?;
     let image = pod.image.clone();
@@ -31,9 +34,7 @@ fn run_one_image(container: &str, is_done: impl Fn() -> bool) -> Result<(), Stri
         kubelet.tick()?;
         sleep(TICK);
     }
-    if kubelet.restarts > 0 {
-        return Err(format!("{image}: {}\n{}", kubelet.last_failure, kubelet.log_tail()));
-    }
+    ensure!(kubelet.restarts == 0, "{image}: {}\n{}", kubelet.last_failure, kubelet.log_tail());
     kubelet.stop().map(drop)
 }
 

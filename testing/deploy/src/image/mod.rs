@@ -10,7 +10,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use support::failure::{Failure, Outcome, fail};
+use support::ensure;
+use support::failure::{During, Outcome, fail};
 use support::wait::Wait;
 use tempfile::TempDir;
 
@@ -27,7 +28,7 @@ const LAYOUT: &str = "layout";
 
 const WAIT: Wait = Wait::up_to(Duration::from_secs(180)).every(Duration::from_millis(500));
 
-pub fn run(options: &Options) -> Result<(), String> {
+pub fn run(options: &Options) -> Outcome {
     Ok(build_and_enter(options)?)
 }
 
@@ -57,16 +58,16 @@ fn build_and_enter(options: &Options) -> Outcome {
 fn build(programs: &Path, out: &Path, umask: &str) -> Outcome<Vec<u8>> {
     let xtask = std::env::current_exe()?.with_file_name("xtask");
     let script = format!(r#"umask {umask}; "$0" image --programs "$1" --out "$2""#);
-    succeed(Command::new("sh").args(["-c", &script]).args([&xtask, programs, out])).map_err(Failure)?;
+    succeed(Command::new("sh").args(["-c", &script]).args([&xtask, programs, out]))?;
     Ok(fs::read(out.join(ARCHIVE))?)
 }
 
 /// Runs the checks. This is the entry point inside the namespaces.
-pub fn inside(arguments: &[String]) -> Result<(), String> {
+pub fn inside(arguments: &[String]) -> Outcome {
     let [old_etcd] = arguments else {
-        return Err("this option is for internal use only".to_owned());
+        return fail("this option is for internal use only");
     };
-    let scratch = std::env::current_dir().map_err(|error| error.to_string())?;
+    let scratch = std::env::current_dir()?;
     namespaces::set_up(&scratch)?;
     // Hide the sockets and files of any containerd or Kubernetes on the host.
     for folder in ["/run", "/etc/kubernetes", "/var/lib/etcd"] {
@@ -79,16 +80,14 @@ pub fn inside(arguments: &[String]) -> Result<(), String> {
 }
 
 /// Runs a script that stops at its first error, and returns its standard output.
-fn sh(script: &str) -> Result<String, String> {
+fn sh(script: &str) -> Outcome<String> {
     let output = crate::shell::run(Command::new("timeout").args(["180", "sh", "-ec", script]))?;
-    match output.is_ok() {
-        true => Ok(output.stdout.trim().to_owned()),
-        false => Err(format!("{script}\nended with {}: {}", output.code, output.text)),
-    }
+    ensure!(output.is_ok(), "{script}\nended with {}: {}", output.code, output.text);
+    Ok(output.stdout.trim().to_owned())
 }
 
-fn write(path: &str, content: &str) -> Result<(), String> {
-    fs::write(path, content).map_err(|error| format!("{path}: {error}"))
+fn write(path: &str, content: &str) -> Outcome {
+    fs::write(path, content).during(path)
 }
 
 /// Returns a name for the containers and their cgroup. Cgroups are shared with the host, so it is derived from the

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
+use support::failure::{During, Outcome};
 use support::log::Capture;
 use support::member::READY_MESSAGE;
 use support::process::{Process, Signal};
@@ -33,15 +34,15 @@ const CHECKS: [(&str, &str, &str); 7] = [
     ("licences", "cd /usr/share/doc; echo *", "ca-certificates dash kelson libc6 libgcc-s1"),
 ];
 
-pub fn check(container: &str) -> Result<(), String> {
+pub fn check(container: &str) -> Outcome {
     let mut transcript = Transcript::new("runc");
     let spec = sh(&format!("umoci unpack --image {LAYOUT}:ours bundle; cat bundle/config.json"))?;
-    let spec: Value = serde_json::from_str(&spec).map_err(|error| error.to_string())?;
+    let spec: Value = serde_json::from_str(&spec)?;
     transcript.expect("the default uid", spec["process"]["user"]["uid"].to_string(), "0")?;
     write("bundle/config.json", &restrict(spec, container).to_string())?;
     write("bundle/rootfs/etc/hosts", "127.0.0.1 localhost listed.test\n")?;
     write("bundle/rootfs/etc/resolv.conf", "nameserver 127.0.0.1\n")?;
-    let dns = UdpSocket::bind("127.0.0.1:53").map_err(|error| format!("bind the DNS port: {error}"))?;
+    let dns = UdpSocket::bind("127.0.0.1:53").during("bind the DNS port")?;
     std::thread::spawn(move || serve_dns(&dns));
 
     let mut runc = Command::new("runc");

@@ -1,5 +1,7 @@
 //! Follows `docs/switch/kubeadm.md` from etcd 3.6 to the image and back, under a running kube-apiserver.
 
+use support::failure::Outcome;
+
 use super::{NAME, control_plane, kubelet, sh};
 use crate::guide::Guide;
 use crate::transcript::Transcript;
@@ -13,17 +15,17 @@ const CONFIGURED_IMAGE: &str = "
     sed '/^---/q' kubeadm.yaml | cat - cluster.yaml > stored.yaml
     kubeadm config images list --config stored.yaml | grep /etcd:";
 
-pub fn check(container: &str, old_etcd: &str) -> Result<(), String> {
+pub fn check(container: &str, old_etcd: &str) -> Outcome {
     let _containerd = control_plane::start_containerd()?;
     control_plane::prepare(old_etcd)?;
     kubelet::run_during(container, || {
         let mut apiserver = control_plane::start_apiserver()?;
         follow_guide()?;
-        apiserver.ensure_running()
+        apiserver.ensure_running().map_err(support::failure::Failure)
     })
 }
 
-fn follow_guide() -> Result<(), String> {
+fn follow_guide() -> Outcome {
     let mut transcript = Transcript::new("kubeadm and containerd");
     let guide = Guide::read("docs/switch/kubeadm.md")?;
     let [variables] = guide.steps("Variables")?;

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
+use support::failure::{During, Outcome, fail};
 use tempfile::TempDir;
 
 use crate::shell::succeed;
@@ -36,9 +37,9 @@ struct Unpacked<'a> {
     release: &'a Path,
 }
 
-pub fn check(release: &Path) -> Result<(), String> {
+pub fn check(release: &Path) -> Outcome {
     println!("-- checksums, debug files, man pages, completions, SBOM and notices");
-    let files = Unpacked { folder: TempDir::new().map_err(|error| error.to_string())?, release };
+    let files = Unpacked { folder: TempDir::new()?, release };
     files.run(
         r#"for file in "$RELEASE"/*.tar.gz; do tar -xf "$file" --strip-components=1; done
         ls README.md LICENSE docs/switch/systemd.md deploy/etcd.service
@@ -58,14 +59,14 @@ pub fn check(release: &Path) -> Result<(), String> {
 }
 
 impl Unpacked<'_> {
-    fn run(&self, script: &str) -> Result<String, String> {
+    fn run(&self, script: &str) -> Outcome<String> {
         let mut bash = Command::new("bash");
         bash.args(["-ec", &format!("PATH=$PWD:$PATH HOME=$PWD\n{script}")]).current_dir(&self.folder);
         succeed(bash.env("RELEASE", self.release).env("LC_ALL", "C.UTF-8"))
     }
 
     /// Checks that the page renders without a warning, and has an entry for each flag in the given help texts.
-    fn check_manual(&self, program: &str, help_arguments: &[&str]) -> Result<(), String> {
+    fn check_manual(&self, program: &str, help_arguments: &[&str]) -> Outcome {
         let page = self.run(&format!(
             "MANWIDTH=120 man --warnings -M share/man {program} 2> warnings; ! grep . warnings"
         ))?;
@@ -74,18 +75,18 @@ impl Unpacked<'_> {
                 self.run(&format!("{program} {arguments} 2>/dev/null | grep -Eo '^ +--[a-z0-9-]+'"))?;
             let has_entry = |flag| page.lines().any(|line| line.split_whitespace().next() == Some(flag));
             if let Some(flag) = flags.split_whitespace().find(|flag| !has_entry(*flag)) {
-                return Err(format!("the man page of {program} lacks {flag}"));
+                return fail(format!("the man page of {program} lacks {flag}"));
             }
         }
         Ok(())
     }
 
-    fn check_completions(&self) -> Result<(), String> {
+    fn check_completions(&self) -> Outcome {
         for (line, wanted) in COMPLETIONS {
             for script in SHELLS {
                 let found = self.run(&format!("set -- {line}\n{script}"))?;
                 if found.trim() != wanted {
-                    return Err(format!(
+                    return fail(format!(
                         "{line:?} completes to {found:?} instead of {wanted:?} with {script}"
                     ));
                 }
@@ -95,9 +96,9 @@ impl Unpacked<'_> {
     }
 
     /// Compares the SBOM and the notices with the source paths that panic messages leave in the programs.
-    fn check_libraries(&self) -> Result<(), String> {
+    fn check_libraries(&self) -> Outcome {
         let sbom = self.run(r#"cat "$RELEASE"/*.cdx.json"#)?;
-        let sbom: Value = serde_json::from_str(&sbom).map_err(|error| format!("the SBOM: {error}"))?;
+        let sbom: Value = serde_json::from_str(&sbom).during("the SBOM")?;
         let components = sbom["components"].as_array().into_iter().flatten();
         let ids: BTreeSet<&str> = components.filter_map(|component| component["bom-ref"].as_str()).collect();
         let notices = self.run("cat THIRD-PARTY-NOTICES")?;
@@ -106,11 +107,11 @@ impl Unpacked<'_> {
         )?;
         for folder in paths.lines().filter_map(|path| path.split('/').nth(3)).collect::<BTreeSet<_>>() {
             if !ids.iter().any(|id| id.replace('@', "-") == folder && notices.contains(id)) {
-                return Err(format!("{folder} is linked, but missing from the SBOM or the notices"));
+                return fail(format!("{folder} is linked, but missing from the SBOM or the notices"));
             }
         }
         if ids.iter().any(|id| id.starts_with("proptest@")) {
-            return Err("the SBOM lists a dependency of the tests".to_owned());
+            return fail("the SBOM lists a dependency of the tests");
         }
         self.run("grep /jemalloc/COPYING THIRD-PARTY-NOTICES").map(drop)
     }

@@ -4,6 +4,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use support::ensure;
+use support::failure::{During, Outcome, fail};
 use tempfile::TempDir;
 
 use crate::machine::Machine;
@@ -25,8 +27,8 @@ pub struct Debian(Machine);
 
 impl Debian {
     /// Boots a copy of the root `system`.
-    pub fn boot(system: &Path, release: &Path, peers: &Path) -> Result<Debian, String> {
-        let root = TempDir::new().map_err(|error| error.to_string())?;
+    pub fn boot(system: &Path, release: &Path, peers: &Path) -> Outcome<Debian> {
+        let root = TempDir::new()?;
         let copy = |from: &Path, to: &str| {
             succeed(Command::new("cp").arg("-a").arg(from.join(".")).arg(root.path().join(to)))
         };
@@ -39,50 +41,48 @@ impl Debian {
         Machine::boot_system(root).map(Debian)
     }
 
-    fn attempt(&self, script: &str) -> Result<Output, String> {
+    fn attempt(&self, script: &str) -> Outcome<Output> {
         let path = "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
         self.0.run(&["timeout", "300", "env", "-i", "--chdir=/srv", path, "bash", "-ec", script])
     }
 
     /// Runs a script and returns its output. Fails if the script fails.
-    pub fn run(&self, script: &str) -> Result<String, String> {
+    pub fn run(&self, script: &str) -> Outcome<String> {
         let output = self.attempt(script)?;
         if output.is_ok() {
             return Ok(output.text);
         }
         let journal = self.attempt("journalctl --unit=etcd --lines=10 --output=cat")?.text;
-        Err(format!("`{script}` ended with {}:\n{}\n{journal}", output.code, output.text))
+        fail(format!("`{script}` ended with {}:\n{}\n{journal}", output.code, output.text))
     }
 
     /// Runs a script, and fails unless its output contains `wanted`.
-    pub fn expect(&self, check: &str, script: &str, wanted: &str) -> Result<(), String> {
-        let text = self.run(script).map_err(|error| format!("{check}: {error}"))?;
-        if !text.contains(wanted) {
-            return Err(format!("{check}: `{script}` did not print {wanted:?}:\n{text}"));
-        }
+    pub fn expect(&self, check: &str, script: &str, wanted: &str) -> Outcome {
+        let text = self.run(script).during(check)?;
+        ensure!(text.contains(wanted), "{check}: `{script}` did not print {wanted:?}:\n{text}");
         println!("   {check}");
         Ok(())
     }
 
     /// Checks that the service runs the program at `path`, and that its `--version` contains `wanted`.
-    pub fn expect_running(&self, path: &str, wanted: &str) -> Result<(), String> {
+    pub fn expect_running(&self, path: &str, wanted: &str) -> Outcome {
         let script = format!("test /proc/$(systemctl show -P MainPID etcd)/exe -ef {path}; {path} --version");
         self.expect(&format!("the service runs {path} ({wanted})"), &script, wanted)
     }
 
-    pub fn expect_greeting(&self, check: &str, value: &str) -> Result<(), String> {
+    pub fn expect_greeting(&self, check: &str, value: &str) -> Outcome {
         self.expect(check, "etcdctl get greeting", &format!("greeting\n{value}\n"))
     }
 
     /// Repeats a script until its output contains `wanted`.
-    pub fn wait_for(&self, script: &str, wanted: &str) -> Result<(), String> {
+    pub fn wait_for(&self, script: &str, wanted: &str) -> Outcome {
         wait_until(&format!("`{script}` prints {wanted}"), WAIT_LIMIT, || {
             Ok(self.attempt(script)?.stdout.contains(wanted).then_some(()))
         })
     }
 
     /// Waits until the cluster version begins with `prefix` and is in the database file.
-    pub fn wait_for_cluster_version(&self, prefix: &str) -> Result<(), String> {
+    pub fn wait_for_cluster_version(&self, prefix: &str) -> Outcome {
         let get = r"exec 3<>/dev/tcp/127.0.0.1/2379; printf 'GET /version HTTP/1.0\r\n\r\n' >&3; cat <&3";
         self.wait_for(get, &format!("\"etcdcluster\":\"{prefix}"))?;
         // A snapshot makes the member commit its pending writes.
@@ -90,7 +90,7 @@ impl Debian {
     }
 
     /// Deletes the packages, settings and data of a scenario.
-    pub fn reset(&self) -> Result<(), String> {
+    pub fn reset(&self) -> Outcome {
         self.run(
             "dpkg --purge etcd-server etcd-client; rm -rf /var/lib/etcd/* /etc/systemd/system/etcd.service.d",
         )

@@ -1,5 +1,7 @@
 //! Follows `docs/install.md` on a machine without etcd.
 
+use support::failure::Outcome;
+
 use super::debian::{Debian, INSTALL_OURS};
 use crate::guide::Guide;
 
@@ -8,7 +10,7 @@ const BUILD_NEXT_VERSION: &str = "
     sed -i '/^Version:/s/$/.1/' /tmp/next/DEBIAN/control
     dpkg-deb -Znone --build /tmp/next /tmp/next.deb";
 
-pub fn packages(debian: &Debian, guide: &Guide) -> Result<(), String> {
+pub fn packages(debian: &Debian, guide: &Guide) -> Outcome {
     println!("-- a fresh installation");
     debian.expect("checksums", &guide.commands("Checksums")?.concat(), ".deb: OK")?;
     debian.expect("install and put", &guide.commands("Debian packages")?.concat(), "greeting\nhello")?;
@@ -27,7 +29,7 @@ pub fn packages(debian: &Debian, guide: &Guide) -> Result<(), String> {
     debian.reset()
 }
 
-fn upgrade(debian: &Debian) -> Result<(), String> {
+fn upgrade(debian: &Debian) -> Outcome {
     debian.run(BUILD_NEXT_VERSION)?;
     debian.run("apt-get install -y /tmp/next.deb")?;
     debian.expect_running("/usr/bin/etcd", "rustc")?;
@@ -39,7 +41,7 @@ fn upgrade(debian: &Debian) -> Result<(), String> {
     debian.run("systemctl enable --now etcd").map(drop)
 }
 
-fn remove(debian: &Debian, guide: &Guide) -> Result<(), String> {
+fn remove(debian: &Debian, guide: &Guide) -> Outcome {
     let [remove, purge, purge_data] = guide.steps("Remove")?;
     debian.run(&remove)?;
     debian.expect("a removal stops the service", "systemctl show -P ActiveState etcd", "inactive")?;
@@ -52,7 +54,7 @@ fn remove(debian: &Debian, guide: &Guide) -> Result<(), String> {
     debian.run("! ls -A /var/lib/etcd | grep .").map(drop)
 }
 
-pub fn tarball(debian: &Debian, guide: &Guide) -> Result<(), String> {
+pub fn tarball(debian: &Debian, guide: &Guide) -> Outcome {
     println!("-- the tarball");
     debian.expect("install", &guide.commands("Tarball")?.concat(), "rustc")?;
     debian.run(&guide.commands("Debug files")?.concat())?;

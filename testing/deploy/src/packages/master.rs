@@ -1,5 +1,7 @@
 //! Sets up a master of `docs/cluster.md` from the packages. The suite `guides` runs three, from the tarball's layout.
 
+use support::failure::Outcome;
+
 use super::debian::Debian;
 use crate::guide::Guide;
 
@@ -9,7 +11,7 @@ const ADDRESS: &str = "127.0.0.11";
 /// The arguments of `deploy/certificates.sh` for this master. The machine itself has no OpenSSL.
 pub const CERTIFICATES: [&str; 2] = ["pki", "master-1=127.0.0.11"];
 
-pub fn check(debian: &Debian) -> Result<(), String> {
+pub fn check(debian: &Debian) -> Outcome {
     println!("-- a master of the cluster guide");
     let guide = Guide::read("docs/cluster.md")?;
     let script = |heading| guide.commands(heading).map(|blocks| blocks.concat());

@@ -14,11 +14,12 @@ use crate::guide::Guide;
 use crate::options::Options;
 use crate::shell::succeed;
 use debian::Debian;
+use support::failure::Outcome;
 
-pub fn run(options: &Options) -> Result<(), String> {
-    let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
+pub fn run(options: &Options) -> Outcome {
+    let folder = tempfile::tempdir()?;
     let release = folder.path().join("release");
-    let xtask = std::env::current_exe().map_err(|error| error.to_string())?.with_file_name("xtask");
+    let xtask = std::env::current_exe()?.with_file_name("xtask");
     succeed(
         Command::new(xtask).args(["release", "--programs"]).arg(&options.ours).arg("--out").arg(&release),
     )?;

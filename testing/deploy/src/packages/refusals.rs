@@ -1,5 +1,7 @@
 //! Checks that the packages find and refuse the data of Debian's etcd, however the service is configured.
 
+use support::failure::Outcome;
+
 use super::debian::{Debian, INSTALL_DEBIANS, INSTALL_OURS};
 
 const FOUND: &str = "/var/lib/etcd/moved holds data of etcd 3.";
@@ -13,7 +15,7 @@ const SETTINGS: [(&str, &str); 5] = [
     ("ETCD_DATA_DIR=/var/lib/etcd/truncated", "No cluster version"),
 ];
 
-pub fn check(debian: &Debian) -> Result<(), String> {
+pub fn check(debian: &Debian) -> Outcome {
     println!("-- refusals");
     debian.run(INSTALL_DEBIANS)?;
     debian.wait_for_cluster_version("3.")?;

@@ -1,5 +1,7 @@
 //! Follows `docs/switch/systemd.md` on a machine that runs Debian's etcd.
 
+use support::failure::Outcome;
+
 use super::debian::{Debian, INSTALL_DEBIANS, INSTALL_OURS};
 use crate::guide::Guide;
 use crate::way_back::WayBack;
@@ -22,7 +24,7 @@ const OPEN_WITH_DEBIANS: &str = "
     cp -a /var/lib/etcd/default /tmp/copy
     ! timeout 60 /tmp/debian-etcd --data-dir /tmp/copy";
 
-pub fn in_one_step(debian: &Debian, guide: &Guide) -> Result<(), String> {
+pub fn in_one_step(debian: &Debian, guide: &Guide) -> Outcome {
     println!("-- from Debian's etcd in one step");
     let [switch] = guide.steps("In one step")?;
     debian.run(INSTALL_DEBIANS)?;
@@ -41,7 +43,7 @@ pub fn in_one_step(debian: &Debian, guide: &Guide) -> Result<(), String> {
     debian.reset()
 }
 
-pub fn over_etcd_3_6(debian: &Debian, guide: &Guide) -> Result<(), String> {
+pub fn over_etcd_3_6(debian: &Debian, guide: &Guide) -> Outcome {
     println!("-- from Debian's etcd over 3.6");
     let [run_3_5, run_3_6, install] = guide.steps("Over etcd 3.6")?;
     debian.run(INSTALL_DEBIANS)?;
@@ -64,7 +66,7 @@ pub fn over_etcd_3_6(debian: &Debian, guide: &Guide) -> Result<(), String> {
     debian.run("! find /etc -name '*etcd*' | grep .").map(drop)
 }
 
-fn switch_and_go_back(debian: &Debian, guide: &Guide) -> Result<(), String> {
+fn switch_and_go_back(debian: &Debian, guide: &Guide) -> Outcome {
     debian.expect("check switch", &guide.commands("Check")?.concat(), "Ready")?;
     debian.run(&guide.commands("Switch")?.concat())?;
     debian.expect_running("/usr/local/bin/etcd", "rustc")?;
@@ -84,7 +86,7 @@ fn switch_and_go_back(debian: &Debian, guide: &Guide) -> Result<(), String> {
 }
 
 /// Purges all removed packages, and checks that our package still finds the key on disk.
-fn expect_switched(debian: &Debian, greeting: &str) -> Result<(), String> {
+fn expect_switched(debian: &Debian, greeting: &str) -> Outcome {
     debian.expect_running("/usr/bin/etcd", "rustc")?;
     debian.run("apt-get purge -y '?config-files'; systemctl restart etcd")?;
     debian.expect_greeting("the key survives a purge of all removed packages", greeting)

@@ -6,6 +6,8 @@ use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::v3electionpb as election;
 use proto::v3lockpb as lock;
+use support::ensure;
+use support::failure::{OrFail, Outcome};
 
 use crate::options::Options;
 use crate::pair::Pair;
@@ -23,20 +25,18 @@ struct Waiting {
 }
 
 impl Waiting {
-    async fn begin(pair: &Pair, rpc: Rpc) -> Result<Waiting, String> {
+    async fn begin(pair: &Pair, rpc: Rpc) -> Outcome<Waiting> {
         let mut theirs = pair.theirs.open(rpc.path, &CallOptions::default()).await?;
         let mut ours = pair.ours.open(rpc.path, &CallOptions::default()).await?;
         theirs.send(frame(0, &rpc.body), true).await;
         ours.send(frame(0, &rpc.body), true).await;
         for (call, who) in [(&mut theirs, "etcd"), (&mut ours, "ours")] {
-            if call.next_within(WAIT).await.is_some() {
-                return Err(format!("{who} does not wait: {}", rpc.shown));
-            }
+            ensure!(call.next_within(WAIT).await.is_none(), "{who} does not wait: {}", rpc.shown);
         }
         Ok(Waiting { rpc, theirs, ours })
     }
 
-    async fn end(self, pair: &mut Pair) -> Result<(), String> {
+    async fn end(self, pair: &mut Pair) -> Outcome {
         let (theirs, ours) = (self.theirs.finish().await?, self.ours.finish().await?);
         pair.asked += 1;
         if let Some(difference) = self.rpc.difference(&theirs, &ours) {
@@ -46,7 +46,7 @@ impl Waiting {
     }
 
     /// Compares the next message of both streams.
-    async fn compare_next(&mut self, pair: &mut Pair) -> Result<(), String> {
+    async fn compare_next(&mut self, pair: &mut Pair) -> Outcome {
         let (theirs, ours) = (self.theirs.next().await?, self.ours.next().await?);
         if theirs != ours {
             pair.note(format!("{}\n  etcd: {theirs:?}\n  ours: {ours:?}", self.rpc.shown));
@@ -93,7 +93,7 @@ fn everything() -> Rpc {
     Rpc::range(&pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() })
 }
 
-pub async fn run(options: &Options) -> Result<(), String> {
+pub async fn run(options: &Options) -> Outcome {
     let mut pair = Pair::start(options, &[]).await?;
     for id in 0x10..0x20 {
         pair.compare(&Rpc::grant(&pb::LeaseGrantRequest { ttl: 600, id })).await?;
@@ -103,7 +103,7 @@ pub async fn run(options: &Options) -> Result<(), String> {
     pair.verdict("locks and elections")
 }
 
-async fn locks(pair: &mut Pair) -> Result<(), String> {
+async fn locks(pair: &mut Pair) -> Outcome {
     for rpc in [
         lock_of("l", 0x10),
         // The holder locks again.
@@ -137,13 +137,13 @@ async fn locks(pair: &mut Pair) -> Result<(), String> {
     Ok(())
 }
 
-async fn elections(pair: &mut Pair) -> Result<(), String> {
+async fn elections(pair: &mut Pair) -> Outcome {
     pair.compare(&leader()).await?;
     let request = election::LeaderRequest { name: "e".into() };
     let observing = Rpc::new::<_, election::LeaderResponse>("/v3electionpb.Election/Observe", &request);
     let mut observer = Waiting::begin(pair, observing).await?;
     let elected = pair.compare(&campaign(0x18, "a")).await?;
-    let rev = Rpc::revision(&elected).ok_or("nobody was elected")?;
+    let rev = Rpc::revision(&elected).or_fail("nobody was elected")?;
     observer.compare_next(pair).await?;
     for rpc in [
         leader(),

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb as pb;
 use sha2::{Digest, Sha256};
+use support::failure::{During, OrFail, Outcome, fail};
+use support::{ensure, process};
 use tempfile::TempDir;
 
 use crate::generate::Generator;
@@ -31,7 +33,7 @@ struct Owner<'a> {
     etcd: &'a Path,
 }
 
-pub async fn run(options: &Options) -> Result<(), String> {
+pub async fn run(options: &Options) -> Outcome {
     let (etcd, old, oldest) = (options.etcd(), options.old_etcd("3.6"), options.old_etcd("3.5"));
     let theirs = Owner { name: "etcd", etcd: &etcd };
     let older = Owner { name: "etcd 3.6", etcd: &old };
@@ -52,8 +54,8 @@ pub async fn run(options: &Options) -> Result<(), String> {
 
 /// Checks that `to` recovers everything from the WAL of `from`, including the members and the cluster
 /// version. Releases before 3.6 log those two as v2 requests.
-async fn log_alone(seed: u64, from: &Owner<'_>, to: &Owner<'_>) -> Result<(), String> {
-    let folder = TempDir::new().map_err(|error| error.to_string())?;
+async fn log_alone(seed: u64, from: &Owner<'_>, to: &Owner<'_>) -> Outcome {
+    let folder = TempDir::new()?;
     let place = format!("the log of {} alone, for {}", from.name, to.name);
     let mut generator = generator_for(seed, &[from, to]);
     let mut left = Vec::new();
@@ -76,13 +78,11 @@ async fn log_alone(seed: u64, from: &Owner<'_>, to: &Owner<'_>) -> Result<(), St
         left = answers(rpcs.collect(), &wire).await?;
         server.kill();
     }
-    let server = server::start(to.etcd, folder.path(), &[]).map_err(|error| format!("{place}: {error}"))?;
+    let server = server::start(to.etcd, folder.path(), &[]).during(&place)?;
     let wire = Wire::connect(server.client_url.port()).await?;
     for (rpc, before) in &left {
         let now = masked_response(rpc, &wire).await?;
-        if *before != now {
-            return Err(format!("{place}: {}\n  before: {before}\n  now:    {now}", rpc.shown));
-        }
+        ensure!(*before == now, "{place}: {}\n  before: {before}\n  now:    {now}", rpc.shown);
     }
     println!("  {place}: equal");
     Ok(())
@@ -90,28 +90,26 @@ async fn log_alone(seed: u64, from: &Owner<'_>, to: &Owner<'_>) -> Result<(), St
 
 /// Starts the servers in sequence on one directory. Each must find its predecessor's data, and then writes
 /// more.
-async fn hand_over(seed: u64, owners: &[&Owner<'_>], stop: Stop) -> Result<(), String> {
-    let folder = TempDir::new().map_err(|error| error.to_string())?;
+async fn hand_over(seed: u64, owners: &[&Owner<'_>], stop: Stop) -> Outcome {
+    let folder = TempDir::new()?;
     let mut generator = generator_for(seed, owners);
     let mut left: Option<Vec<(Rpc, String)>> = None;
     for (turn, owner) in owners.iter().enumerate() {
         let place = format!("turn {turn} ({}) of {}", owner.name, names(owners, stop));
         // A low count forces snapshots and log compaction.
         let server = server::start_keeping_alarms(owner.etcd, folder.path(), &["--snapshot-count=150"]);
-        let mut server = server.map_err(|error| format!("{place}: {error}"))?;
+        let mut server = server.during(&place)?;
         let wire = Wire::connect(server.client_url.port()).await?;
         if let Some(left) = &left {
             for (rpc, before) in left {
                 let now = masked_response(rpc, &wire).await?;
-                if *before != now {
-                    return Err(format!("{place}: {}\n  before: {before}\n  now:    {now}", rpc.shown));
-                }
+                ensure!(*before == now, "{place}: {}\n  before: {before}\n  now:    {now}", rpc.shown);
             }
         }
-        work(&wire, &mut generator).await.map_err(|error| format!("{place}: {error}"))?;
-        left = Some(state(&wire, &generator).await.map_err(|error| format!("{place}: {error}"))?);
+        work(&wire, &mut generator).await.during(&place)?;
+        left = Some(state(&wire, &generator).await.during(&place)?);
         match stop {
-            Stop::Term => server.terminate().map(drop).map_err(|error| format!("{place}: {error}"))?,
+            Stop::Term => server.terminate().map(drop).during(&place)?,
             Stop::Kill => server.kill(),
         }
     }
@@ -130,7 +128,7 @@ fn names(owners: &[&Owner<'_>], stop: Stop) -> String {
     format!("{} by {stop:?}", names.join(", "))
 }
 
-async fn work(wire: &Wire, generator: &mut Generator) -> Result<(), String> {
+async fn work(wire: &Wire, generator: &mut Generator) -> Outcome {
     let alarm = |action| Rpc::alarm(&pb::AlarmRequest { action, member_id: 77, alarm: 1 });
     alarm(2).send(wire).await?;
     for _ in 0..WRITES {
@@ -143,20 +141,20 @@ async fn work(wire: &Wire, generator: &mut Generator) -> Result<(), String> {
     alarm(1).send(wire).await.map(|_| ())
 }
 
+/// Reads all keys at `revision`.
+fn everything(revision: i64) -> Rpc {
+    let zero = Bytes::from_static(b"\0");
+    Rpc::range(&pb::RangeRequest { key: zero.clone(), range_end: zero, revision, ..Default::default() })
+}
+
 /// Returns the client-visible state as pairs of request and response.
-async fn state(wire: &Wire, generator: &Generator) -> Result<Vec<(Rpc, String)>, String> {
+async fn state(wire: &Wire, generator: &Generator) -> Outcome<Vec<(Rpc, String)>> {
     answers(state_requests(generator), wire).await
 }
 
 fn state_requests(generator: &Generator) -> Vec<Rpc> {
     let (compacted, revision) = (generator.compacted, generator.revision);
-    let everything = |revision| pb::RangeRequest {
-        key: Bytes::from_static(b"\0"),
-        range_end: Bytes::from_static(b"\0"),
-        revision,
-        ..Default::default()
-    };
-    let mut rpcs = vec![Rpc::range(&everything(0)), Rpc::hash_kv(0), Rpc::leases(), Rpc::members(true)];
+    let mut rpcs = vec![everything(0), Rpc::hash_kv(0), Rpc::leases(), Rpc::members(true)];
     // Skip the compact revision itself; see `is_cached_hash`.
     let first = compacted + 1;
     for step in 0..8 {
@@ -165,9 +163,9 @@ fn state_requests(generator: &Generator) -> Vec<Rpc> {
         if at > compacted {
             rpcs.push(Rpc::hash_kv(at));
         }
-        rpcs.push(Rpc::range(&everything(at)));
+        rpcs.push(everything(at));
     }
-    rpcs.push(Rpc::range(&everything((compacted - 1).max(1))));
+    rpcs.push(everything((compacted - 1).max(1)));
     rpcs.push(Rpc::alarm(&pb::AlarmRequest { action: 0, member_id: 0, alarm: 0 }));
     for id in [1, 2, 3, 7, 1000, i64::MAX] {
         rpcs.push(Rpc::time_to_live(&pb::LeaseTimeToLiveRequest { id, keys: true }));
@@ -175,7 +173,7 @@ fn state_requests(generator: &Generator) -> Vec<Rpc> {
     rpcs
 }
 
-async fn answers(rpcs: Vec<Rpc>, wire: &Wire) -> Result<Vec<(Rpc, String)>, String> {
+async fn answers(rpcs: Vec<Rpc>, wire: &Wire) -> Outcome<Vec<(Rpc, String)>> {
     let mut state = Vec::new();
     for rpc in rpcs {
         let answer = masked_response(&rpc, wire).await?;
@@ -186,7 +184,7 @@ async fn answers(rpcs: Vec<Rpc>, wire: &Wire) -> Result<Vec<(Rpc, String)>, Stri
 
 /// Sends a request and formats the response. Omits the term, which each start raises, and the hash revision,
 /// which 3.5 lacks.
-async fn masked_response(rpc: &Rpc, wire: &Wire) -> Result<String, String> {
+async fn masked_response(rpc: &Rpc, wire: &Wire) -> Outcome<String> {
     let shown = rpc.shown_answer(&rpc.send(wire).await?);
     Ok(["raft_term: ", "hash_revision: "].iter().fold(shown, |shown, name| without_number(&shown, name)))
 }
@@ -199,56 +197,42 @@ fn without_number(shown: &str, name: &str) -> String {
 
 /// Downloads a snapshot from `from`, verifies and restores it, and checks the data in `to`. Uses the etcdutl
 /// of `from` if it has one, otherwise etcd's.
-async fn snapshot(options: &Options, from: &Owner<'_>, to: &Owner<'_>) -> Result<(), String> {
-    let folder = TempDir::new().map_err(|error| error.to_string())?;
+async fn snapshot(options: &Options, from: &Owner<'_>, to: &Owner<'_>) -> Outcome {
+    let folder = TempDir::new()?;
     let mut generator = generator_for(options.seed, &[from, to]);
     let mut server = server::start_keeping_alarms(from.etcd, &folder.path().join("from"), &[])?;
     let wire = Wire::connect(server.client_url.port()).await?;
     work(&wire, &mut generator).await?;
     let file = folder.path().join("snapshot.db");
-    std::fs::write(&file, snapshot_bytes(&wire).await?).map_err(|error| error.to_string())?;
-    let rpc = |revision| {
-        Rpc::range(&pb::RangeRequest {
-            key: Bytes::from_static(b"\0"),
-            range_end: Bytes::from_static(b"\0"),
-            revision,
-            ..Default::default()
-        })
-    };
-    let rpcs = [rpc(0), rpc(generator.revision - 5), Rpc::leases()];
+    std::fs::write(&file, snapshot_bytes(&wire).await?)?;
+    let rpcs = [everything(0), everything(generator.revision - 5), Rpc::leases()];
     let mut before = Vec::new();
     for rpc in &rpcs {
         before.push(data_of(&masked_response(rpc, &wire).await?));
     }
     server.terminate()?;
     let restored = folder.path().join("to").join("data");
-    let (file, restored_text) = (file.display().to_string(), restored.display().to_string());
-    let tool = from.etcd.with_file_name("etcdutl");
-    etcdutl(&tool, &["snapshot", "status", &file, "--write-out", "json"])?;
-    etcdutl(
-        &tool,
-        &[
-            "snapshot",
-            "restore",
-            &file,
-            "--data-dir",
-            &restored_text,
-            "--name",
-            "m0",
-            "--initial-cluster",
-            "m0=http://127.0.0.1:23800",
-            "--initial-cluster-token",
-            "interop",
-            "--initial-advertise-peer-urls",
-            "http://127.0.0.1:23800",
-        ],
-    )?;
+    let etcdutl = || Command::new(from.etcd.with_file_name("etcdutl"));
+    process::output(etcdutl().args(["snapshot", "status"]).arg(&file).args(["--write-out", "json"]))
+        .during("snapshot status")?;
+    let mut restore = etcdutl();
+    restore.args(["snapshot", "restore"]).arg(&file).arg("--data-dir").arg(&restored);
+    restore.args([
+        "--name",
+        "m0",
+        "--initial-cluster",
+        "m0=http://127.0.0.1:23800",
+        "--initial-cluster-token",
+        "interop",
+    ]);
+    process::output(restore.args(["--initial-advertise-peer-urls", "http://127.0.0.1:23800"]))
+        .during("snapshot restore")?;
     let server = server::start_keeping_alarms(to.etcd, &folder.path().join("to"), &[])?;
     let wire = Wire::connect(server.client_url.port()).await?;
     for (rpc, before) in rpcs.iter().zip(before) {
         let now = data_of(&masked_response(rpc, &wire).await?);
         if before != now {
-            return Err(format!(
+            return fail(format!(
                 "snapshot of {} in {}: {}\n  before: {before}\n  now:    {now}",
                 from.name, to.name, rpc.shown
             ));
@@ -263,28 +247,17 @@ fn data_of(shown: &str) -> String {
     shown.split_once("), ").map_or(shown, |(_, data)| data).to_owned()
 }
 
-async fn snapshot_bytes(wire: &Wire) -> Result<Vec<u8>, String> {
+async fn snapshot_bytes(wire: &Wire) -> Outcome<Vec<u8>> {
     let answer = wire.unary("/etcdserverpb.Maintenance/Snapshot", &pb::SnapshotRequest {}).await?;
-    if !answer.is_ok() {
-        return Err(format!("snapshot: {} {}", answer.code, answer.text));
-    }
+    ensure!(answer.is_ok(), "snapshot: {} {}", answer.code, answer.text);
     let mut file = Vec::new();
     for message in &answer.messages {
-        let part = pb::SnapshotResponse::decode(message.clone()).map_err(|error| error.to_string())?;
+        let part = pb::SnapshotResponse::decode(message.clone())?;
         file.extend_from_slice(&part.blob);
     }
-    let body_len = file.len().checked_sub(32).ok_or("snapshot: too short")?;
+    let body_len = file.len().checked_sub(32).or_fail("snapshot: too short")?;
     if body_len % 512 != 0 || Sha256::digest(&file[..body_len])[..] != file[body_len..] {
-        return Err(format!("snapshot: {} bytes do not end in their hash", file.len()));
+        return fail(format!("snapshot: {} bytes do not end in their hash", file.len()));
     }
     Ok(file)
-}
-
-fn etcdutl(tool: &Path, arguments: &[&str]) -> Result<String, String> {
-    let output = Command::new(tool).args(arguments).output();
-    let output = output.map_err(|error| format!("etcdutl: {error}"))?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-    }
-    Err(format!("etcdutl {arguments:?}: {}", String::from_utf8_lossy(&output.stderr)))
 }

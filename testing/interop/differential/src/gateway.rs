@@ -9,6 +9,7 @@ use std::time::Duration;
 use http::HeaderValue;
 use http::header::SEC_WEBSOCKET_PROTOCOL;
 use serde_json::Value;
+use support::failure::{During, Failure, Outcome};
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::{self, Message};
 
@@ -160,7 +161,7 @@ const SOCKETS: &[(&str, &str, &[&str], usize)] = &[
 const HEADERS: &[&str] =
     &["content-type", "grpc-metadata-content-type", "www-authenticate", "trailer", "location"];
 
-pub async fn run(options: &Options) -> Result<(), String> {
+pub async fn run(options: &Options) -> Outcome {
     let mut pair = Pair::start(options, &[]).await?;
     for (path, request) in REQUESTS {
         compare(&mut pair, path, request, usize::MAX, |page| page)?;
@@ -174,7 +175,7 @@ pub async fn run(options: &Options) -> Result<(), String> {
     for (path, protocol, requests, answers) in SOCKETS {
         let exchange = |port| {
             exchange_over_websocket(port, path, protocol, requests, *answers)
-                .map_err(|error| format!("{path} {requests:?}: {error}"))
+                .during(format!("{path} {requests:?}"))
         };
         let (theirs, ours) =
             (exchange(pair.their_server.client_url.port())?, exchange(pair.our_server.client_url.port())?);
@@ -196,22 +197,23 @@ fn exchange_over_websocket(
     protocol: &str,
     requests: &[&str],
     answers: usize,
-) -> Result<Vec<Value>, String> {
-    let stream = TcpStream::connect(("127.0.0.1", port)).map_err(|error| error.to_string())?;
-    stream.set_read_timeout(Some(Duration::from_secs(10))).map_err(|error| error.to_string())?;
+) -> Outcome<Vec<Value>> {
+    let stream = TcpStream::connect(("127.0.0.1", port))?;
+    stream.set_read_timeout(Some(Duration::from_secs(10)))?;
     let url = format!("ws://127.0.0.1:{port}{path}");
-    let mut request = url.into_client_request().map_err(|error| error.to_string())?;
+    let mut request = url.into_client_request()?;
     if !protocol.is_empty() {
-        let protocol = HeaderValue::from_str(protocol).map_err(|error| error.to_string())?;
+        let protocol = HeaderValue::from_str(protocol)?;
         request.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, protocol);
     }
-    let (mut socket, accepted) = tungstenite::client(request, stream).map_err(|error| error.to_string())?;
+    let (mut socket, accepted) = tungstenite::client(request, stream)?;
     let mut responses = vec![Value::from(format!("{:?}", accepted.headers().get(SEC_WEBSOCKET_PROTOCOL)))];
     for request in requests {
-        socket.send(Message::text(*request)).map_err(|error| error.to_string())?;
+        socket.send(Message::text(*request))?;
     }
     for _ in 0..answers {
-        let answer = socket.read().map_err(|error| format!("{error}, after {responses:?}"))?.to_string();
+        let answer =
+            socket.read().map_err(|error| Failure(format!("{error}, after {responses:?}")))?.to_string();
         responses.push(object(&answer));
     }
     Ok(responses)
@@ -234,18 +236,9 @@ impl Page {
     }
 }
 
-fn compare(
-    pair: &mut Pair,
-    path: &str,
-    request: &str,
-    lines: usize,
-    view: fn(Page) -> Page,
-) -> Result<(), String> {
-    let page = |port| {
-        post(port, path, request, lines)
-            .map(view)
-            .map_err(|error| format!("{path} {request} at port {port}: {error}"))
-    };
+fn compare(pair: &mut Pair, path: &str, request: &str, lines: usize, view: fn(Page) -> Page) -> Outcome {
+    let page =
+        |port| post(port, path, request, lines).map(view).during(format!("{path} {request} at port {port}"));
     let (theirs, ours) =
         (page(pair.their_server.client_url.port())?, page(pair.our_server.client_url.port())?);
     pair.asked += 1;

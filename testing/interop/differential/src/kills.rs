@@ -16,6 +16,8 @@ use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::mvccpb;
+use support::ensure;
+use support::failure::{During, OrFail, Outcome, fail};
 use support::random::Rng;
 use tempfile::TempDir;
 use tokio::task::LocalSet;
@@ -54,20 +56,20 @@ struct Ledger {
 
 type Shared = Rc<RefCell<Ledger>>;
 
-pub async fn run(options: &Options) -> Result<(), String> {
+pub async fn run(options: &Options) -> Outcome {
     LocalSet::new().run_until(run_rounds(options)).await
 }
 
-async fn run_rounds(options: &Options) -> Result<(), String> {
-    let folder = TempDir::new().map_err(|error| error.to_string())?;
+async fn run_rounds(options: &Options) -> Outcome {
+    let folder = TempDir::new()?;
     let mut random = Rng::from_state(options.seed);
     let ledger = Shared::default();
     // Take frequent snapshots. There is no flag for smaller WAL segments.
     let flags = ["--snapshot-count=700", "--snapshot-catchup-entries=100"];
     for round in 0..options.rounds {
         let server = server::start(&options.ours, folder.path(), &flags);
-        let mut server = server.map_err(|error| format!("round {round}: {error}"))?;
-        check(server.client_url.port(), &ledger).await.map_err(|error| format!("round {round}: {error}"))?;
+        let mut server = server.during(format!("round {round}"))?;
+        check(server.client_url.port(), &ledger).await.during(format!("round {round}"))?;
         let mut tasks = Vec::new();
         for writer in 0..WRITERS {
             let random = Rng::from_state(random.draw());
@@ -83,7 +85,7 @@ async fn run_rounds(options: &Options) -> Result<(), String> {
         tokio::time::sleep(Duration::from_millis(20 + random.below(ROUND_MILLIS))).await;
         server.kill();
         for task in tasks {
-            task.await.map_err(|error| error.to_string())?;
+            task.await?;
         }
     }
     let server = server::start(&options.ours, folder.path(), &flags)?;
@@ -92,7 +94,7 @@ async fn run_rounds(options: &Options) -> Result<(), String> {
     let (acknowledged, seen) = (ledger.acknowledged.len(), ledger.seen.len());
     println!("kills: {} rounds, {acknowledged} acknowledged revisions, {seen} seen", options.rounds);
     if acknowledged == 0 || seen == 0 {
-        return Err("nothing was checked: no write was acknowledged, or none was watched".to_owned());
+        return fail("nothing was checked: no write was acknowledged, or none was watched");
     }
     Ok(())
 }
@@ -215,7 +217,7 @@ impl Ledger {
 }
 
 /// Reads the rest of the history and checks it against the acknowledged writes.
-async fn check(port: u16, ledger: &Shared) -> Result<(), String> {
+async fn check(port: u16, ledger: &Shared) -> Outcome {
     let wire = Wire::connect(port).await?;
     let everything = pb::RangeRequest {
         key: Bytes::from_static(b"\0"),
@@ -223,12 +225,10 @@ async fn check(port: u16, ledger: &Shared) -> Result<(), String> {
         ..Default::default()
     };
     let answer = Rpc::range(&everything).send(&wire).await?;
-    let now: pb::RangeResponse = answer.message().ok_or_else(|| format!("read everything: {answer:?}"))?;
+    let now: pb::RangeResponse = answer.message().or_fail(format!("read everything: {answer:?}"))?;
     let revision = now.header.as_ref().map_or(0, |header| header.revision);
     let last_seen = ledger.borrow().seen.last_key_value().map_or(1, |(last, _)| *last);
-    if revision < last_seen {
-        return Err(format!("the store is at {revision}, but a watcher saw {last_seen}"));
-    }
+    ensure!(revision >= last_seen, "the store is at {revision}, but a watcher saw {last_seen}");
     if revision > last_seen {
         watch(port, Some(revision), ledger.clone()).await;
     }
@@ -241,18 +241,16 @@ async fn check(port: u16, ledger: &Shared) -> Result<(), String> {
 }
 
 impl Ledger {
-    fn check_history(&self, revision: i64, kvs: &[mvccpb::KeyValue]) -> Result<(), String> {
+    fn check_history(&self, revision: i64, kvs: &[mvccpb::KeyValue]) -> Outcome {
         if let Some(broken) = self.broken.first() {
-            return Err(broken.clone());
+            return fail(broken.clone());
         }
         let last_seen = self.seen.last_key_value().map_or(1, |(last, _)| *last);
-        if last_seen != revision {
-            return Err(format!("the store is at {revision}, its history ends at {last_seen}"));
-        }
+        ensure!(last_seen == revision, "the store is at {revision}, its history ends at {last_seen}");
         for (revision, changes) in &self.acknowledged {
             if self.seen.get(revision) != Some(changes) {
                 let seen = self.seen.get(revision);
-                return Err(format!("acknowledged at {revision}: {changes:?}; the history has {seen:?}"));
+                return fail(format!("acknowledged at {revision}: {changes:?}; the history has {seen:?}"));
             }
         }
         let mut expected: BTreeMap<&Bytes, (i64, &Bytes)> = BTreeMap::new();
@@ -261,7 +259,7 @@ impl Ledger {
             for (key, value) in changes {
                 match value {
                     Some(value) if !values.insert(value) => {
-                        return Err(format!("{value:?} was written twice"));
+                        return fail(format!("{value:?} was written twice"));
                     }
                     Some(value) => expected.insert(key, (*revision, value)),
                     None => expected.remove(key),
@@ -272,7 +270,7 @@ impl Ledger {
             kvs.iter().map(|kv| (&kv.key, (kv.mod_revision, &kv.value))).collect();
         if expected != found {
             let odd = expected.iter().find(|(key, at)| found.get(*key) != Some(at));
-            return Err(format!("the keys do not match the history, for example {odd:?}"));
+            return fail(format!("the keys do not match the history, for example {odd:?}"));
         }
         Ok(())
     }
@@ -282,20 +280,20 @@ async fn check_leases(
     wire: &Wire,
     leases: &BTreeSet<i64>,
     attached: &BTreeMap<i64, BTreeSet<Bytes>>,
-) -> Result<(), String> {
+) -> Outcome {
     let answer = Rpc::leases().send(wire).await?;
-    let response: pb::LeaseLeasesResponse = answer.message().ok_or("list the leases")?;
+    let response: pb::LeaseLeasesResponse = answer.message().or_fail("list the leases")?;
     let there: BTreeSet<i64> = response.leases.iter().map(|lease| lease.id).collect();
     if let Some(lost) = leases.iter().find(|id| !there.contains(id)) {
-        return Err(format!("lease {lost} was granted and is lost"));
+        return fail(format!("lease {lost} was granted and is lost"));
     }
     for (id, keys) in attached {
         let answer =
             Rpc::time_to_live(&pb::LeaseTimeToLiveRequest { id: *id, keys: true }).send(wire).await?;
-        let response: pb::LeaseTimeToLiveResponse = answer.message().ok_or("LeaseTimeToLive failed")?;
+        let response: pb::LeaseTimeToLiveResponse = answer.message().or_fail("LeaseTimeToLive failed")?;
         let found: BTreeSet<Bytes> = response.keys.into_iter().collect();
         if !keys.is_subset(&found) || response.granted_ttl != LEASE_TTL_SECS {
-            return Err(format!("lease {id} has {found:?}, not {keys:?}"));
+            return fail(format!("lease {id} has {found:?}, not {keys:?}"));
         }
     }
     Ok(())

@@ -20,13 +20,13 @@ mod wire;
 use std::process::ExitCode;
 
 use clap::Parser;
-use support::failure::Outcome;
+use support::failure::{Failure, Outcome};
 use support::program;
 use tokio::runtime::{Builder, Runtime};
 
 use options::Options;
 
-type Suite = fn(&Runtime, &Options) -> Result<(), String>;
+type Suite = fn(&Runtime, &Options) -> Outcome;
 
 const SUITES: [(&str, Suite); 9] = [
     ("requests", |runtime, options| runtime.block_on(requests::run(options))),
@@ -35,7 +35,7 @@ const SUITES: [(&str, Suite); 9] = [
     ("claims", |runtime, options| runtime.block_on(claims::run(options))),
     ("proxy", |runtime, options| runtime.block_on(by_proxy(options))),
     ("gateway", |runtime, options| runtime.block_on(gateway::run(options))),
-    ("odd-input", |runtime, options| runtime.block_on(async { odd_input::run(options) })),
+    ("odd-input", |runtime, options| runtime.block_on(async { odd_input::run(options).map_err(Failure) })),
     ("folders", |runtime, options| runtime.block_on(folders::run(options))),
     ("kills", |runtime, options| runtime.block_on(kills::run(options))),
 ];
@@ -51,7 +51,7 @@ fn run(options: &Options) -> Outcome {
 }
 
 /// Repeats three suites through our gRPC proxy, which must not change any response.
-async fn by_proxy(options: &Options) -> Result<(), String> {
+async fn by_proxy(options: &Options) -> Outcome {
     let options = Options { by_proxy: true, requests: options.requests / 2, ..options.clone() };
     requests::run(&options).await?;
     watches::run(&options).await?;

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use support::failure::{Failure, Outcome, fail};
 use support::member::Member;
 use tempfile::TempDir;
 
@@ -28,8 +29,8 @@ pub struct Pair {
 }
 
 impl Pair {
-    pub async fn start(options: &Options, more: &[&str]) -> Result<Pair, String> {
-        let folder = || TempDir::new().map_err(|error| error.to_string());
+    pub async fn start(options: &Options, more: &[&str]) -> Outcome<Pair> {
+        let folder = || TempDir::new().map_err(Failure::from);
         let folders = [folder()?, folder()?];
         let their_server = server::start(&options.etcd(), folders[0].path(), more)?;
         let our_server = server::start(&options.ours, folders[1].path(), more)?;
@@ -49,7 +50,7 @@ impl Pair {
     }
 
     /// Sends a request to both servers, records any difference, and returns etcd's response.
-    pub async fn compare(&mut self, rpc: &Rpc) -> Result<Answer, String> {
+    pub async fn compare(&mut self, rpc: &Rpc) -> Outcome<Answer> {
         let theirs = rpc.send(&self.theirs).await.map_err(|error| {
             self.their_server.failure(format!("etcd: {error}; before:\n{}", self.context()))
         })?;
@@ -82,8 +83,8 @@ impl Pair {
         self.before.iter().map(String::as_str).collect::<Vec<_>>().join("\n")
     }
 
-    pub fn verdict(&self, what: &str) -> Result<(), String> {
+    pub fn verdict(&self, what: &str) -> Outcome {
         println!("{what}: {} requests, {} differences", self.asked, self.differences.len());
-        if self.differences.is_empty() { Ok(()) } else { Err(format!("{what}: the answers differ")) }
+        if self.differences.is_empty() { Ok(()) } else { fail(format!("{what}: the answers differ")) }
     }
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use support::failure::Outcome;
+
 use crate::generate::Generator;
 use crate::options::Options;
 use crate::pair::Pair;
@@ -12,7 +14,7 @@ const CHECKPOINT: usize = 500;
 /// The time that both servers get to finish background compaction.
 const QUIET: Duration = Duration::from_secs(10);
 
-pub async fn run(options: &Options) -> Result<(), String> {
+pub async fn run(options: &Options) -> Outcome {
     let mut pair = Pair::start(options, &[]).await?;
     let mut generator = Generator::new(options.seed);
     let mut next_checkpoint = CHECKPOINT;
@@ -33,7 +35,7 @@ pub async fn run(options: &Options) -> Result<(), String> {
     pair.verdict("requests")
 }
 
-async fn checkpoint(pair: &mut Pair, generator: &Generator) -> Result<(), String> {
+async fn checkpoint(pair: &mut Pair, generator: &Generator) -> Outcome {
     pair.compare(&Rpc::status()).await?;
     pair.compare(&Rpc::hash_kv(0)).await?;
     let span = generator.revision - generator.compacted;
@@ -44,7 +46,7 @@ async fn checkpoint(pair: &mut Pair, generator: &Generator) -> Result<(), String
 }
 
 /// Compares the hash over all buckets, retrying while compaction may still be running.
-async fn whole_hash(pair: &mut Pair) -> Result<(), String> {
+async fn whole_hash(pair: &mut Pair) -> Outcome {
     let rpc = Rpc::hash();
     let deadline = std::time::Instant::now() + QUIET;
     loop {

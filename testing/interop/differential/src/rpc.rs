@@ -5,6 +5,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb as pb;
+use support::failure::{During, Outcome};
 
 use crate::wire::{Answer, CallOptions, Wire, frame};
 
@@ -202,9 +203,9 @@ impl Rpc {
         Rpc { show: leases, ..Rpc::new::<_, pb::LeaseLeasesResponse>(path, &pb::LeaseLeasesRequest {}) }
     }
 
-    pub async fn send(&self, wire: &Wire) -> Result<Answer, String> {
+    pub async fn send(&self, wire: &Wire) -> Outcome<Answer> {
         let answer = wire.raw(self.path, frame(0, &self.body), &CallOptions::default()).await;
-        answer.map_err(|error| format!("{}: {error}", self.shown))
+        answer.during(format!("{}", self.shown))
     }
 
     /// Returns the revision in the response header.

@@ -7,6 +7,7 @@ use std::io::{Read, Write};
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 use proto::etcdserverpb as pb;
+use support::failure::Outcome;
 use support::member::Member;
 
 use crate::options::Options;
@@ -37,7 +38,7 @@ const PAGES: &[(&str, &str)] = &[
     ("GET", "/config/local/log"),
 ];
 
-pub async fn run(options: &Options) -> Result<(), String> {
+pub async fn run(options: &Options) -> Outcome {
     let mut pair = Pair::start(options, &[]).await?;
     bodies(&mut pair).await?;
     pair.compare(&Rpc::range(&pb::RangeRequest { key: "k".into(), ..Default::default() })).await?;
@@ -57,7 +58,7 @@ pub async fn run(options: &Options) -> Result<(), String> {
 const ABSENT: &[&str] = &["go_", "promhttp_", "process_network_", "etcd_debugging_store_"];
 
 /// Returns the status and the sorted body lines. etcd lists its checks in the random order of a Go map.
-fn page(server: &Member, method: &str, path: &str) -> Result<(u16, Vec<String>), String> {
+fn page(server: &Member, method: &str, path: &str) -> Outcome<(u16, Vec<String>)> {
     let response = server.http(method, path, "")?;
     let mut lines: Vec<String> = response.text().split('\n').map(str::to_owned).collect();
     // Only Kelson lists conditions.
@@ -67,8 +68,8 @@ fn page(server: &Member, method: &str, path: &str) -> Result<(u16, Vec<String>),
 }
 
 /// Checks that ours has all of etcd's metrics, by name and type.
-fn metrics(pair: &mut Pair) -> Result<(), String> {
-    let names = |server: &Member| -> Result<BTreeSet<String>, String> {
+fn metrics(pair: &mut Pair) -> Outcome {
+    let names = |server: &Member| -> Outcome<BTreeSet<String>> {
         let page = server.http("GET", "/metrics", "")?.text();
         let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         let ours_too = |name: &&str| !ABSENT.iter().any(|absent| name.starts_with(absent));
@@ -83,7 +84,7 @@ fn metrics(pair: &mut Pair) -> Result<(), String> {
     Ok(())
 }
 
-async fn bodies(pair: &mut Pair) -> Result<(), String> {
+async fn bodies(pair: &mut Pair) -> Outcome {
     let put = pb::PutRequest { key: "k".into(), value: "v".into(), ..Default::default() }.encode_to_vec();
     let big = pb::PutRequest { key: "k".into(), value: vec![0; 1_600_000].into(), ..Default::default() };
     let huge = pb::PutRequest { key: "k".into(), value: vec![0; 3_000_000].into(), ..Default::default() };
@@ -149,7 +150,7 @@ async fn send_normalised(
     path: &str,
     body: &Bytes,
     call_options: &CallOptions,
-) -> Result<Answer, String> {
+) -> Outcome<Answer> {
     let mut answer = wire.raw(path, body.clone(), call_options).await?;
     if let Some((start, _)) = answer.text.split_once("unmarshal") {
         answer.text = start.to_owned();
@@ -160,9 +161,7 @@ async fn send_normalised(
         if message.first() == Some(&1) {
             let mut plain = Vec::new();
             let packed = message.get(5..).unwrap_or_default();
-            flate2::read::GzDecoder::new(packed)
-                .read_to_end(&mut plain)
-                .map_err(|error| error.to_string())?;
+            flate2::read::GzDecoder::new(packed).read_to_end(&mut plain)?;
             *message = plain.into();
         }
     }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb as pb;
+use support::failure::{Failure, Outcome, fail};
 
 use pb::watch_request::RequestUnion;
 
@@ -79,7 +80,7 @@ impl Received {
     }
 }
 
-pub async fn run(options: &Options) -> Result<(), String> {
+pub async fn run(options: &Options) -> Outcome {
     let mut pair = Pair::start(options, &["--max-request-bytes=1500000"]).await?;
     let mut generator = Generator::new(options.seed);
     for _ in 0..60 {
@@ -97,7 +98,7 @@ pub async fn run(options: &Options) -> Result<(), String> {
     pair.verdict(&format!("watches ({rounds} streams of {WATCHES})"))
 }
 
-async fn write(pair: &mut Pair, generator: &mut Generator) -> Result<(), String> {
+async fn write(pair: &mut Pair, generator: &mut Generator) -> Outcome {
     for rpc in generator.next_write() {
         let answer = pair.compare(&rpc).await?;
         if let Some(revision) = Rpc::revision(&answer) {
@@ -107,7 +108,7 @@ async fn write(pair: &mut Pair, generator: &mut Generator) -> Result<(), String>
     Ok(())
 }
 
-async fn one_stream(pair: &mut Pair, generator: &mut Generator) -> Result<(), String> {
+async fn one_stream(pair: &mut Pair, generator: &mut Generator) -> Outcome {
     let mut theirs = pair.theirs.open(PATH, &CallOptions::default()).await?;
     let mut ours = pair.ours.open(PATH, &CallOptions::default()).await?;
     let (mut from_theirs, mut from_ours) = (Received::default(), Received::default());
@@ -130,12 +131,12 @@ async fn one_stream(pair: &mut Pair, generator: &mut Generator) -> Result<(), St
             ours.send_message(&request).await;
         }
         let outcome = read_until_equal(&mut theirs, &mut from_theirs, &mut ours, &mut from_ours).await;
-        outcome.map_err(|error| format!("{error}\nasked on the stream:\n{}", asked.join("\n")))?;
+        outcome.map_err(|error| Failure(format!("{error}\nasked on the stream:\n{}", asked.join("\n"))))?;
         for _ in 0..WRITES {
             write(pair, generator).await?;
         }
         let outcome = read_until_equal(&mut theirs, &mut from_theirs, &mut ours, &mut from_ours).await;
-        outcome.map_err(|error| format!("{error}\nasked on the stream:\n{}", asked.join("\n")))?;
+        outcome.map_err(|error| Failure(format!("{error}\nasked on the stream:\n{}", asked.join("\n"))))?;
     }
     Ok(())
 }
@@ -172,27 +173,27 @@ async fn read_until_equal(
     from_theirs: &mut Received,
     ours: &mut Call,
     from_ours: &mut Received,
-) -> Result<(), String> {
+) -> Outcome {
     let start = Instant::now();
     let mut last_news = Instant::now();
     loop {
         let step = Duration::from_millis(10);
         for (call, received) in [(&mut *theirs, &mut *from_theirs), (&mut *ours, &mut *from_ours)] {
             while let Some(next) = call.next_within(step).await {
-                let Some(message) = next else { return Err("a stream ended".to_owned()) };
+                let Some(message) = next else { return fail("a stream ended") };
                 received.record(&message);
                 last_news = Instant::now();
             }
         }
         let equal = from_theirs.watches == from_ours.watches;
         if let Some(broken) = from_ours.broken_rules.first() {
-            return Err(format!("ours broke a rule: {broken}"));
+            return fail(format!("ours broke a rule: {broken}"));
         }
         if equal && last_news.elapsed() >= QUIET {
             return Ok(());
         }
         if start.elapsed() > PATIENCE {
-            return Err(difference(from_theirs, from_ours));
+            return fail(difference(from_theirs, from_ours));
         }
     }
 }

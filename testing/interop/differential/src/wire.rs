@@ -7,6 +7,7 @@ use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use http::{HeaderMap, Request};
 use prost::Message;
+use support::failure::{Outcome, fail};
 use tokio::net::TcpStream;
 
 /// The time limit for a response.
@@ -80,16 +81,15 @@ pub fn frame(compressed: u8, body: &[u8]) -> Bytes {
 }
 
 impl Wire {
-    pub async fn connect(port: u16) -> Result<Wire, String> {
-        let socket = TcpStream::connect(("127.0.0.1", port)).await.map_err(|error| error.to_string())?;
-        socket.set_nodelay(true).map_err(|error| error.to_string())?;
+    pub async fn connect(port: u16) -> Outcome<Wire> {
+        let socket = TcpStream::connect(("127.0.0.1", port)).await?;
+        socket.set_nodelay(true)?;
         let (send, connection) = h2::client::Builder::new()
             .initial_window_size(8 << 20)
             .initial_connection_window_size(32 << 20)
             .max_frame_size(1 << 20)
             .handshake(socket)
-            .await
-            .map_err(|error| error.to_string())?;
+            .await?;
         tokio::spawn(async move {
             let _how_it_ended = connection.await;
         });
@@ -97,7 +97,7 @@ impl Wire {
         Ok(Wire { send, authority: "127.0.0.1:2379".to_owned() })
     }
 
-    pub async fn open(&self, path: &str, call_options: &CallOptions) -> Result<Call, String> {
+    pub async fn open(&self, path: &str, call_options: &CallOptions) -> Outcome<Call> {
         let mut request = Request::builder()
             .method(call_options.method.unwrap_or("POST"))
             .uri(format!("http://{}{path}", self.authority))
@@ -106,19 +106,19 @@ impl Wire {
         for (name, value) in &call_options.headers {
             request = request.header(*name, value);
         }
-        let request = request.body(()).map_err(|error| error.to_string())?;
-        let mut send = self.send.clone().ready().await.map_err(|error| error.to_string())?;
-        let (response, sender) = send.send_request(request, false).map_err(|error| error.to_string())?;
+        let request = request.body(())?;
+        let mut send = self.send.clone().ready().await?;
+        let (response, sender) = send.send_request(request, false)?;
         let answer = Answer::default();
         Ok(Call { sender, response: Some(response), receiver: None, buffer: BytesMut::new(), answer })
     }
 
     /// Sends one message and returns the complete response.
-    pub async fn unary(&self, path: &str, message: &impl Message) -> Result<Answer, String> {
+    pub async fn unary(&self, path: &str, message: &impl Message) -> Outcome<Answer> {
         self.raw(path, frame(0, &message.encode_to_vec()), &CallOptions::default()).await
     }
 
-    pub async fn raw(&self, path: &str, body: Bytes, call_options: &CallOptions) -> Result<Answer, String> {
+    pub async fn raw(&self, path: &str, body: Bytes, call_options: &CallOptions) -> Outcome<Answer> {
         let mut call = self.open(path, call_options).await?;
         call.send(body, true).await;
         call.finish().await
@@ -149,10 +149,10 @@ impl Call {
     }
 
     /// Returns the next message, or `None` once the call has ended.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, String> {
+    pub async fn next(&mut self) -> Outcome<Option<Bytes>> {
         match tokio::time::timeout(PATIENCE, self.next_unlimited()).await {
             Ok(next) => Ok(next),
-            Err(_) => Err(format!("no answer after {PATIENCE:?}; until then {:?}", self.answer)),
+            Err(_) => fail(format!("no answer after {PATIENCE:?}; until then {:?}", self.answer)),
         }
     }
 
@@ -227,7 +227,7 @@ impl Call {
     }
 
     /// Reads to the end.
-    pub async fn finish(mut self) -> Result<Answer, String> {
+    pub async fn finish(mut self) -> Outcome<Answer> {
         let mut messages = Vec::new();
         while let Some(message) = self.next().await? {
             messages.push(message);

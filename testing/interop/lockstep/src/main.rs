@@ -33,6 +33,7 @@ use std::time::Instant;
 
 use clap::Parser;
 use raft::NodeId;
+use support::ensure;
 use support::program::exit_code;
 
 use crate::command::Command;
@@ -108,9 +109,7 @@ fn run(options: &Options) -> Result<Counts, String> {
         }
         let Some(oldest) = waiting.pop_front() else { return Ok(counts) };
         let answers = peer.receive().map_err(io)?;
-        if answers.len() != oldest.len() {
-            return Err(format!("{} answers to {} commands", answers.len(), oldest.len()));
-        }
+        ensure!(answers.len() == oldest.len(), "{} answers to {} commands", answers.len(), oldest.len());
         for (done, answer) in oldest.into_iter().zip(answers) {
             if done.trace.0 != answer {
                 return Err(mismatch(&history, &done, &Trace(answer)));

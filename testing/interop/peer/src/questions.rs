@@ -9,7 +9,8 @@ use prometheus::Registry;
 use prost::Message as _;
 use proto::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use server::{AskError, Network};
-use support::failure::{During, OrFail, Outcome, fail};
+use support::ensure;
+use support::failure::{During, OrFail, Outcome};
 use support::member::Member;
 use tokio::runtime::{Builder, Runtime};
 
@@ -86,9 +87,6 @@ fn ask_all(member: &Member, runtime: &Runtime, network: &dyn Network, minor: u64
 }
 
 fn expect<T: PartialEq + std::fmt::Debug>(what: &str, response: &T, expected: &T) -> Outcome {
-    if response == expected {
-        Ok(())
-    } else {
-        fail(format!("{what}: got {response:?}, expected {expected:?}"))
-    }
+    ensure!(response == expected, "{what}: got {response:?}, expected {expected:?}");
+    Ok(())
 }

@@ -1,6 +1,7 @@
 //! Migrates a cluster from etcd 3.5 to ours, partly to etcd 3.7, and down to etcd 3.6. Each member in turn is
 //! stopped, mostly by SIGKILL, and restarted on its data with the next binary.
 
+use support::ensure;
 use support::failure::{Outcome, fail};
 use support::member::{Member, Programs, WAIT};
 
@@ -66,9 +67,7 @@ impl Cluster {
             let list = asked.etcdctl_until_ok(&["member", "list"])?;
             for Member { name, peer_url, client_url, .. } in &self.members {
                 let line = format!("started, {name}, {peer_url}, {client_url}, false");
-                if !list.contains(&line) {
-                    return fail(format!("{} does not know {name}:\n{list}", asked.name));
-                }
+                ensure!(list.contains(&line), "{} does not know {name}:\n{list}", asked.name);
             }
         }
         Ok(())

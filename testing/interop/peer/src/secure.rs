@@ -7,7 +7,8 @@ use support::certificates::rcgen::{
 };
 use support::certificates::{Authority, CertificateParams, KeyKind, authority_params, params};
 use support::cluster;
-use support::failure::{During, Outcome, fail};
+use support::ensure;
+use support::failure::{During, Outcome};
 use support::member::READY_MESSAGE;
 
 use crate::Builds;
@@ -102,9 +103,7 @@ fn unfit(builds: &Builds, change: Change, reason: &str) -> Outcome {
     for member in &mut cluster.members {
         member.wait_for_log(REJECTED)?;
         member.wait_for_log(reason)?;
-        if member.log().contains(READY_MESSAGE) {
-            return fail(format!("{} has found a quorum", member.name));
-        }
+        ensure!(!member.log().contains(READY_MESSAGE), "{} has found a quorum", member.name);
     }
     Ok(())
 }

@@ -2,6 +2,7 @@
 //! ours.
 
 use serde_json::json;
+use support::ensure;
 use support::failure::{During, Outcome, fail};
 use support::member::{Member, WAIT};
 use support::process;
@@ -107,9 +108,7 @@ fn same_everywhere(members: &[Member]) -> Outcome {
         let response: Outcome<Vec<String>> =
             members.iter().map(|member| member.etcdctl_until_ok(words)).collect();
         let response = response?;
-        if response.windows(2).any(|pair| pair[0] != pair[1]) {
-            return fail(format!("{words:?}: {response:?}"));
-        }
+        ensure!(!response.windows(2).any(|pair| pair[0] != pair[1]), "{words:?}: {response:?}");
     }
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use support::ensure;
 use support::failure::{Outcome, fail};
 use support::process::output;
 
@@ -19,9 +20,7 @@ pub fn switch(cluster: &mut Cluster<'_>) -> Outcome {
             call(cluster, (n + 1) % count, &["put", "during", "the restart"])?;
         }
         start_ours(cluster, n)?;
-        if call(cluster, n, &["member", "list"])?.lines().count() < count {
-            return fail("members were lost");
-        }
+        ensure!(call(cluster, n, &["member", "list"])?.lines().count() >= count, "members were lost");
     }
     if has_v2 && cluster.call_v2(&["ls"]).is_err() {
         return fail("a client of the v2 API fails");

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use support::failure::{During, Failure, Outcome, fail};
+use support::ensure;
+use support::failure::{During, Failure, Outcome};
 use support::namespaces::{Machine, Unplug};
 
 use crate::api_client::Identity;
@@ -343,9 +344,7 @@ impl Cluster {
         let ran = self.masters[index].etcd.ctl(&words, None)?;
         self.transcript.remark(&ran.text());
         self.transcript.remark(&ran.stderr);
-        if !ran.success {
-            return fail(format!("etcdctl {line}: {}", ran.stderr.trim()));
-        }
+        ensure!(ran.success, "etcdctl {line}: {}", ran.stderr.trim());
         Ok(ran.text())
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
+use support::ensure;
 use support::failure::{Failure, Outcome, fail};
 use support::http::Response;
 
@@ -200,9 +201,7 @@ pub fn members_agree(cluster: &mut Cluster) -> Outcome {
         let one = |index: usize| hash(cluster, index, revision).map_err(|error| error.to_string());
         let all: Vec<(u64, i64)> = (0..cluster.masters.len()).map(one).collect::<Result<_, _>>()?;
         let compacted: BTreeSet<i64> = all.iter().map(|(_, compacted)| *compacted).collect();
-        if compacted.len() > 1 {
-            return Err(format!("compacted at {compacted:?}"));
-        }
+        ensure!(compacted.len() <= 1, "compacted at {compacted:?}");
         Ok(all.iter().map(|(hash, _)| *hash).collect::<Vec<u64>>())
     })?;
     let same = hashes.windows(2).all(|pair| pair[0] == pair[1]);
@@ -226,11 +225,7 @@ pub fn nodes_are_ready(cluster: &mut Cluster) -> Outcome {
     let mut client = cluster.masters[0].plane()?.admin();
     let nodes = get_when_cached(&mut client, "/api/v1/nodes")?.must("list nodes")?;
     let nodes = nodes["items"].as_array().cloned().unwrap_or_default();
-    let ready = |node: &&Value| {
-        let conditions = node["status"]["conditions"].as_array();
-        conditions.into_iter().flatten().any(|one| one["type"] == "Ready" && one["status"] == "True")
-    };
-    let ready = nodes.iter().filter(ready).count();
+    let ready = nodes.iter().filter(|node| crate::node::is_ready(node)).count();
     let events = client.get("/api/v1/events?fieldSelector=reason%3DNodeNotReady")?.must("list events")?;
     let events = events["items"].as_array().map_or(0, Vec::len);
     cluster.transcript.check_equal(

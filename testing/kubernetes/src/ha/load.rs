@@ -6,16 +6,18 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use support::ensure;
 use support::failure::{During, Outcome, fail};
 
 use crate::api_client::{Client, Identity, Next};
 use crate::ha::cluster::SOON;
 use crate::ha::gap::Gap;
+use crate::threads::{self, lock};
 use crate::wait;
 
 /// Each object is created once and updated twice.
@@ -173,9 +175,7 @@ impl Load {
         for master in masters {
             let its = |ack: &&Ack| ack.manner == Manner::Hasty && self.shared.names[ack.master] == **master;
             let had = acks.iter().filter(its).filter(|ack| ack.asked > since).count();
-            if had < count {
-                return Err(format!("{had} of {count} writes through {master}"));
-            }
+            ensure!(had >= count, "{had} of {count} writes through {master}");
         }
         Ok(())
     }
@@ -199,9 +199,7 @@ impl Load {
         let all_seen = wait::until("every watch sees the last write", SOON, || {
             for (name, seen) in shared.names.iter().zip(&shared.seen) {
                 let seen = lock(seen).revision();
-                if seen < last {
-                    return Err(format!("{name} saw {seen} of {last}"));
-                }
+                ensure!(seen >= last, "{name} saw {seen} of {last}");
             }
             Ok(())
         });
@@ -225,14 +223,14 @@ impl Load {
     fn end_threads(&mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
-            crate::wait::join(thread);
+            threads::join(thread);
         }
     }
 
     fn end_watchers(&mut self) {
         self.shared.stop_watching.store(true, Ordering::Relaxed);
         for thread in self.watchers.drain(..) {
-            crate::wait::join(thread);
+            threads::join(thread);
         }
     }
 }
@@ -505,10 +503,6 @@ pub fn revision(object: &Value) -> i64 {
 /// Sleeps to pace a client. Not used for synchronisation.
 fn pause(length: Duration) {
     std::thread::sleep(length);
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -5,7 +5,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use support::failure::{Failure, Outcome, fail};
+use support::ensure;
+use support::failure::{Failure, Outcome};
 
 use crate::ha::cluster::{Cluster, SOON};
 use crate::ha::load::Written;
@@ -108,9 +109,7 @@ fn as_of(cluster: &mut Cluster, written: &Written, at: i64) -> Outcome {
     cluster
         .transcript
         .remark(&format!("{} objects before the snapshot, {later} writes after it", wanted.len()));
-    if later == 0 {
-        return fail("no write came after the snapshot, so the restore cannot be checked");
-    }
+    ensure!(later != 0, "no write came after the snapshot, so the restore cannot be checked");
     let there = |(name, revision): (&String, &i64)| {
         stored.get(&format!("{prefix}{name}")).is_some_and(|stored| stored.mod_revision == *revision)
     };

@@ -11,6 +11,7 @@ use support::failure::{Failure, Outcome};
 
 use crate::api_client::{Identity, Next};
 use crate::bench::{Bench, SOON};
+use crate::threads::lock;
 use crate::wait;
 
 pub fn conflict(bench: &mut Bench) -> Outcome {
@@ -222,8 +223,4 @@ fn watch(
         }
     }
     Ok(())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

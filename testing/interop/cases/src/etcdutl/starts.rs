@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use support::cluster;
+use support::ensure;
 use support::failure::{During, Outcome, fail};
 use support::member::{Member, Programs, WAIT};
 use support::process::output;
@@ -84,9 +85,7 @@ impl Restored<'_> {
             let name = &member.name;
             let after = member.etcdctl_json(&["get", "after"])?;
             let revision = after["header"]["revision"].as_i64();
-            if revision != Some(next) {
-                return fail(format!("{name} is at revision {revision:?}, not {next}"));
-            }
+            ensure!(revision == Some(next), "{name} is at revision {revision:?}, not {next}");
             hashes.push(hash_at(member, next)?);
             let old = before.revision.to_string();
             let at_old = member.etcdctl_json(&["get", "", "--from-key", "--rev", &old]);

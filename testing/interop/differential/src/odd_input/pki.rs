@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
 
+use support::ensure;
 use tempfile::TempDir;
 
 use super::{Outcome, text};
@@ -62,10 +63,8 @@ impl Pki {
     pub fn run(&self, program: &str, arguments: impl Iterator<Item = impl AsRef<OsStr>>) -> Outcome {
         let output = Command::new(program).args(arguments).current_dir(&self.0).output();
         let output = output.map_err(|error| format!("this suite needs {program}: {error}"))?;
-        match output.status.success() {
-            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            false => Err(format!("{program}: {}", String::from_utf8_lossy(&output.stderr).trim())),
-        }
+        ensure!(output.status.success(), "{program}: {}", String::from_utf8_lossy(&output.stderr).trim());
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
     pub fn read(&self, name: &str) -> Result<Vec<u8>, String> {

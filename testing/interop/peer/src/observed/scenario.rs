@@ -4,7 +4,8 @@ use std::path::Path;
 
 use serde_json::json;
 use support::cluster;
-use support::failure::{OrFail, Outcome, fail};
+use support::ensure;
+use support::failure::{OrFail, Outcome};
 use support::http::{Client, TIMEOUT};
 use support::member::{Member, Programs, WAIT};
 
@@ -94,9 +95,7 @@ impl Life<'_> {
             "auth enable",
         ];
         lines.into_iter().try_for_each(|line| self.ctl(line).map(drop))?;
-        if gateway::log_in(self.member(0), "root:wrong").is_ok() {
-            return fail("a wrong password was accepted");
-        }
+        ensure!(gateway::log_in(self.member(0), "root:wrong").is_err(), "a wrong password was accepted");
         self.ctl("--user=root:secret auth disable").map(drop)
     }
 
