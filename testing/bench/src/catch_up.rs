@@ -4,8 +4,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use support::ensure;
-use support::failure::{Failure, Outcome};
+use support::failure::{Failure, Outcome, ensure};
 
 use crate::Plan;
 use crate::cluster::Cluster;

@@ -4,8 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use support::ensure;
-use support::failure::Outcome;
+use support::failure::{Outcome, ensure};
 
 use crate::Plan;
 use crate::results::{CALL_CPU, Run, figures};

@@ -44,7 +44,7 @@ pub fn run(plan: &Plan, home: &Path) -> Outcome<Vec<Side>> {
 }
 
 fn open_watchers(pool: &mut Pool) -> Outcome {
-    let request = watch_request(&format!("watch/{:012}", 0));
+    let request = watch_request(&format!("watch/{:012}", 0), "");
     for stream in 0..STREAMS {
         let connection = &mut pool.connections[stream % CONNECTIONS];
         let id = connection.start(stream, WATCH, &request, Keep::Messages, false);

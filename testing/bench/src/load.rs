@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, poll};
-use support::ensure;
-use support::failure::{Outcome, fail};
+use support::failure::{Outcome, ensure, fail};
 
 use crate::histogram::Histogram;
 use crate::http2::{Connection, Event, Keep};

@@ -9,7 +9,7 @@ use crate::http2::Keep;
 use crate::load::{Pool, Work};
 use crate::rows::fill;
 use crate::server::Server;
-use crate::work::{RANGE, Update, WATCH, encode};
+use crate::work::{RANGE, Update, WATCH, encode, watch_request};
 
 pub const LEASE_GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 pub const LEASE_KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
@@ -104,13 +104,7 @@ impl Work for Mixture {
 
 /// Watches all keys that [`Update`] writes. The events are received but not measured.
 pub fn open_watchers(pool: &mut Pool) -> Outcome {
-    let create = pb::WatchCreateRequest {
-        key: "/registry/pods/".into(),
-        range_end: "/registry/pods0".into(),
-        ..Default::default()
-    };
-    let union = pb::watch_request::RequestUnion::CreateRequest(create);
-    let request = pb::WatchRequest { request_union: Some(union) }.encode_to_vec();
+    let request = watch_request("/registry/pods/", "/registry/pods0");
     let count = pool.connections.len();
     for watcher in 0..WATCHERS {
         pool.connections[watcher % count].start(usize::MAX, WATCH, &request, Keep::Nothing, false);

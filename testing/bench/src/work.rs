@@ -181,9 +181,10 @@ impl Work for &Repeated {
     }
 }
 
-/// Encodes a request to watch one key.
-pub fn watch_request(key: &str) -> Vec<u8> {
-    let create = pb::WatchCreateRequest { key: key.to_owned().into(), ..Default::default() };
+/// Encodes a request to watch a range, or one key if `range_end` is empty.
+pub fn watch_request(key: &str, range_end: &str) -> Vec<u8> {
+    let (key, range_end) = (key.to_owned().into(), range_end.to_owned().into());
+    let create = pb::WatchCreateRequest { key, range_end, ..Default::default() };
     let union = pb::watch_request::RequestUnion::CreateRequest(create);
     pb::WatchRequest { request_union: Some(union) }.encode_to_vec()
 }

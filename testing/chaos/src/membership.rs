@@ -104,11 +104,8 @@ async fn remove(cluster: &Arc<Cluster>, old: usize) -> Outcome {
             tokio::time::sleep(PAUSE).await;
         }
     }
-    cluster.recorder.violation(
-        "members change",
-        Some(old),
-        format!("the member could not be removed: {last}"),
-    );
+    let what = format!("the member could not be removed: {last}");
+    cluster.recorder.violation("members change", Some(old), what);
     Ok(())
 }
 

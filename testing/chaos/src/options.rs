@@ -4,8 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Parser, ValueEnum};
-use support::ensure;
-use support::failure::{During, Outcome, fail};
+use support::failure::{During, Outcome, ensure, fail};
 
 use crate::cluster::Program;
 use crate::lease_bound::Promise;

@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use support::ensure;
-use support::failure::{During, Failure, OrFail, Outcome, fail};
+use support::failure::{During, Failure, OrFail, Outcome, ensure, fail};
 use tempfile::TempDir;
 
 use crate::cgroup::Cgroup;

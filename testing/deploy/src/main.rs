@@ -28,8 +28,7 @@ mod way_back;
 use std::process::ExitCode;
 
 use clap::Parser;
-use support::ensure;
-use support::failure::Outcome;
+use support::failure::{Outcome, ensure};
 use support::program;
 
 use options::Options;

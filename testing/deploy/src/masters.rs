@@ -87,11 +87,7 @@ impl Masters {
         // A unit counts as started only once a quorum serves, so they must be started together.
         self.host.systemctl(&[&["start"], &all[..]].concat())?;
         let health = self.etcdctl(&MASTERS, &["endpoint", "health"])?;
-        transcript.expect(
-            "health when start returns",
-            format!("exit code {}", health.code),
-            "exit code 0",
-        )?;
+        transcript.expect("health when start returns", health.exit(), "exit code 0")?;
         let members = self.etcdctl(&[1], &["member", "list", "-w", "simple"])?;
         let mut members: Vec<&str> =
             members.stdout.lines().filter_map(|line| Some(line.split_once(", ")?.1)).collect();

@@ -2,8 +2,7 @@
 
 use std::path::Path;
 
-use support::ensure;
-use support::failure::Outcome;
+use support::failure::{Outcome, ensure};
 use support::namespaces::{self, ip};
 
 use crate::static_pod::ADDRESS;

@@ -45,7 +45,7 @@ fn check(side: &Side, unit: &str) -> Outcome<Transcript> {
     let message = receive(&socket)?;
     transcript.expect("notification", message.trim(), "READY=1")?;
     let health = run(&mut member.etcdctl_command(&["endpoint", "health"]))?;
-    transcript.expect("health at that moment", format!("exit code {}", health.code), "exit code 0")?;
+    transcript.expect("health at that moment", health.exit(), "exit code 0")?;
     succeed(&mut member.etcdctl_command(&["put", "greeting", "hello"]))?;
     member.process()?.kill()?;
     transcript.note("killed", describe_exit(member)?);

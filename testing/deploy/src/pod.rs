@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::Value;
-use support::ensure;
-use support::failure::{During, OrFail, Outcome};
+use support::failure::{During, OrFail, Outcome, ensure};
 
 pub struct Pod {
     pub image: String,

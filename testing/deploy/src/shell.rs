@@ -3,8 +3,7 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use support::ensure;
-use support::failure::{During, Outcome};
+use support::failure::{During, Outcome, ensure};
 use support::wait::Wait;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -20,6 +19,11 @@ pub struct Output {
 impl Output {
     pub fn is_ok(&self) -> bool {
         self.code == 0
+    }
+
+    /// Returns a text such as `exit code 0`.
+    pub fn exit(&self) -> String {
+        format!("exit code {}", self.code)
     }
 
     /// Returns the last line of stdout.

@@ -11,8 +11,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use support::ensure;
-use support::failure::{During, Failure, Outcome, fail};
+use support::certificates::Credentials;
+use support::failure::{During, Failure, Outcome, ensure, fail};
 use tempfile::TempDir;
 
 use crate::options::Options;
@@ -175,17 +175,10 @@ impl Node {
 
     fn etcdctl(&self, words: &[&str]) -> Outcome<Output> {
         let pki = Path::new(kubeadm::PKI);
-        run_program(
-            Command::new(self.programs.join("etcdctl"))
-                .env("ETCDCTL_API", "3")
-                .args(["--endpoints", &format!("https://{ADDRESS}:2379")])
-                .arg("--cacert")
-                .arg(pki.join("ca.crt"))
-                .arg("--cert")
-                .arg(pki.join("healthcheck-client.crt"))
-                .arg("--key")
-                .arg(pki.join("healthcheck-client.key"))
-                .args(words),
-        )
+        let [authority, certificate, key] =
+            ["ca.crt", "healthcheck-client.crt", "healthcheck-client.key"].map(|name| pki.join(name));
+        let mut command = Command::new(self.programs.join("etcdctl"));
+        command.env("ETCDCTL_API", "3").args(["--endpoints", &format!("https://{ADDRESS}:2379")]);
+        run_program(command.args(Credentials { authority, certificate, key }.etcdctl_flags()).args(words))
     }
 }

@@ -115,30 +115,17 @@ fn shipped_unit(member: &mut Member, transcript: &mut Transcript) -> Outcome {
     member.host.systemctl(&["start", "etcd"])?;
     // Do not wait: the member must serve as soon as `systemctl start` returns.
     let health = member.etcdctl(&["endpoint", "health"])?;
-    transcript.expect(
-        "health at the moment when start returns",
-        format!("exit code {}", health.code),
-        "exit code 0",
-    )?;
+    transcript.expect("health at the moment when start returns", health.exit(), "exit code 0")?;
     transcript.remark(health.text.trim());
     let state = member.show("etcd", &["Type", "ActiveState", "SubState", "NRestarts"])?;
     transcript.expect("the unit", state, "Type=notify ActiveState=active SubState=running NRestarts=0")?;
     let members = member.etcdctl(&["member", "list", "-w", "simple"])?.text;
     let members = members.trim().split_once(", ").map_or("none", |(_id, rest)| rest).to_owned();
     transcript.note("the member, without its id", members);
+    let (ca, cert, key) = (file("ca.crt"), file("stranger.crt"), file("stranger.key"));
     for (who, words) in [
-        ("a client without a certificate", vec!["--cacert", "/etc/etcd/pki/ca.crt"]),
-        (
-            "a client of another authority",
-            vec![
-                "--cacert",
-                "/etc/etcd/pki/ca.crt",
-                "--cert",
-                "/etc/etcd/pki/stranger.crt",
-                "--key",
-                "/etc/etcd/pki/stranger.key",
-            ],
-        ),
+        ("a client without a certificate", vec!["--cacert", &ca]),
+        ("a client of another authority", vec!["--cacert", &ca, "--cert", &cert, "--key", &key]),
     ] {
         let command = [
             &["etcdctl", "--endpoints=https://127.0.0.1:2379", "--command-timeout=2s", "--dial-timeout=2s"],
@@ -234,11 +221,7 @@ fn hardened(member: &mut Member, transcript: &mut Transcript) -> Outcome {
     member.host.systemctl(&["restart", "etcd"])?;
     for command in ["put filtered yes", "compaction --physical 3", "defrag", "endpoint hashkv"] {
         let ran = member.etcdctl(&command.split(' ').collect::<Vec<_>>())?;
-        transcript.expect(
-            &format!("{command} under a filter"),
-            format!("exit code {}", ran.code),
-            "exit code 0",
-        )?;
+        transcript.expect(&format!("{command} under a filter"), ran.exit(), "exit code 0")?;
     }
     restart_as_shipped(member)?;
     member.host.systemctl(&["restart", "etcd"])
@@ -289,8 +272,7 @@ fn reboot(member: &mut Member, transcript: &mut Transcript) -> Outcome {
 fn course_unit(member: &mut Member, transcript: &mut Transcript) -> Outcome {
     member.host.systemctl(&["start", "course"])?;
     let health = member.etcdctl(&["endpoint", "health"])?;
-    let health = format!("exit code {}", health.code);
-    transcript.expect("the course's unit: health when start returns", health, "exit code 0")?;
+    transcript.expect("the course's unit: health when start returns", health.exit(), "exit code 0")?;
     let members = member.etcdctl(&["member", "list", "-w", "table"])?.text;
     let wanted = format!("https://{ADDRESS}:2379");
     let shown = if members.contains(&wanted) { wanted.clone() } else { members };

@@ -1,7 +1,6 @@
 //! Records and prints the outcome of each check.
 
-use support::ensure;
-use support::failure::Outcome;
+use support::failure::{Outcome, ensure};
 
 pub struct Transcript {
     pub side: &'static str,

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use support::certificates::Credentials;
-use support::ensure;
-use support::failure::Outcome;
+use support::failure::{Outcome, ensure};
 use support::http::{self, Response};
 
 /// The longest wait for an event, so that the reader of a watch can check for shutdown.

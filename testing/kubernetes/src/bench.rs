@@ -6,8 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use support::ensure;
-use support::failure::{During, Failure, Outcome};
+use support::failure::{During, Failure, Outcome, ensure};
 use support::process::Process;
 
 use crate::control_plane::ControlPlane;
@@ -147,7 +146,7 @@ impl Bench {
         self.transcript.command(&format!("kubectl {command_line}"));
         let arguments = words(command_line);
         wait::until(command_line, KUBECTL_LIMIT, || {
-            let text = self.kubectl_output(&arguments).map_err(|error| error.to_string())?;
+            let text = self.kubectl_output(&arguments)?;
             if text.trim() == wanted.trim() { Ok(()) } else { Err(text) }
         })?;
         self.transcript.output(wanted);
@@ -195,7 +194,7 @@ impl RunningWatch {
     /// Waits for the event number `count`, counted from 1.
     pub fn event(&self, count: usize) -> Outcome<Value> {
         wait::until("an event of the watch", SOON, || {
-            let events = self.events().map_err(|error| error.to_string())?;
+            let events = self.events()?;
             events.get(count - 1).cloned().ok_or_else(|| format!("{} events", events.len()))
         })
     }

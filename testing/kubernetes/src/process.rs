@@ -6,8 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use support::ensure;
-use support::failure::{During, Outcome, fail};
+use support::failure::{During, Outcome, ensure, fail};
 use support::log::Capture;
 use support::process::{Process, Signal};
 

@@ -5,8 +5,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use support::ensure;
-use support::failure::{During, Outcome};
+use support::failure::{During, Outcome, ensure};
 
 const POLL: Duration = Duration::from_millis(40);
 

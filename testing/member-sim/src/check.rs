@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use support::ensure;
+use support::failure::ensure;
 
 use crate::history::{Call, History, Outcome, Record};
 

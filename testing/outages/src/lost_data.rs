@@ -2,8 +2,7 @@
 
 use std::fs;
 
-use support::ensure;
-use support::failure::Outcome;
+use support::failure::{Outcome, ensure};
 
 use crate::beside_etcd::{Service, compare};
 use crate::evidence::{Condition, expect_parts, help_of};

@@ -2,8 +2,7 @@
 
 use std::fs;
 
-use support::ensure;
-use support::failure::{Outcome, fail};
+use support::failure::{Outcome, ensure, fail};
 
 use crate::evidence::expect_parts;
 use crate::gateway;

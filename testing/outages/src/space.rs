@@ -4,8 +4,7 @@ use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
-use support::ensure;
-use support::failure::{Outcome, fail};
+use support::failure::{Outcome, ensure, fail};
 
 use crate::beside_etcd::{Service, compare};
 use crate::evidence::{Condition, READ_ONLY, expect_parts};

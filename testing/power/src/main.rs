@@ -18,8 +18,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use clap::Parser;
-use support::ensure;
-use support::failure::Outcome;
+use support::failure::{Outcome, ensure};
 use support::program::exit_code;
 use support::random::Rng;
 

@@ -40,6 +40,7 @@ macro_rules! ensure {
         }
     };
 }
+pub use ensure;
 
 /// Prefixes an error with the action that failed.
 pub trait During<T> {

@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use support::ensure;
-use support::failure::{Failure, OrFail, Outcome, fail};
+use support::failure::{Failure, OrFail, Outcome, ensure, fail};
 
 use crate::machine::Machine;
 use crate::options::Options;

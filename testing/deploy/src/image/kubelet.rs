@@ -4,8 +4,7 @@ use std::path::Path;
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
-use support::ensure;
-use support::failure::{OrFail, Outcome};
+use support::failure::{OrFail, Outcome, ensure};
 
 use crate::kubeadm::MANIFEST;
 use crate::pod::{self, Pod};

@@ -4,8 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use support::ensure;
-use support::failure::{During, Outcome, fail};
+use support::failure::{During, Outcome, ensure, fail};
 use tempfile::TempDir;
 
 use crate::machine::Machine;

@@ -6,8 +6,7 @@ use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::v3electionpb as election;
 use proto::v3lockpb as lock;
-use support::ensure;
-use support::failure::{OrFail, Outcome};
+use support::failure::{OrFail, Outcome, ensure};
 
 use crate::options::Options;
 use crate::pair::Pair;

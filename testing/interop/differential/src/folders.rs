@@ -7,8 +7,8 @@ use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb as pb;
 use sha2::{Digest, Sha256};
-use support::failure::{During, OrFail, Outcome, fail};
-use support::{ensure, process};
+use support::failure::{During, OrFail, Outcome, ensure, fail};
+use support::process;
 use tempfile::TempDir;
 
 use crate::generate::Generator;

@@ -205,7 +205,7 @@ impl Rpc {
 
     pub async fn send(&self, wire: &Wire) -> Outcome<Answer> {
         let answer = wire.raw(self.path, frame(0, &self.body), &CallOptions::default()).await;
-        answer.during(format!("{}", self.shown))
+        answer.during(&self.shown)
     }
 
     /// Returns the revision in the response header.

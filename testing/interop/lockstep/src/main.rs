@@ -33,7 +33,7 @@ use std::time::Instant;
 
 use clap::Parser;
 use raft::NodeId;
-use support::ensure;
+use support::failure::ensure;
 use support::program::exit_code;
 
 use crate::command::Command;

@@ -9,8 +9,7 @@ use prometheus::Registry;
 use prost::Message as _;
 use proto::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use server::{AskError, Network};
-use support::ensure;
-use support::failure::{During, OrFail, Outcome};
+use support::failure::{During, OrFail, Outcome, ensure};
 use support::member::Member;
 use tokio::runtime::{Builder, Runtime};
 

@@ -1,8 +1,7 @@
 //! Migrates a cluster from etcd 3.5 to ours, partly to etcd 3.7, and down to etcd 3.6. Each member in turn is
 //! stopped, mostly by SIGKILL, and restarted on its data with the next binary.
 
-use support::ensure;
-use support::failure::{Outcome, fail};
+use support::failure::{Outcome, ensure, fail};
 use support::member::{Member, Programs, WAIT};
 
 use crate::Builds;

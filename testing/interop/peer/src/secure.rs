@@ -7,8 +7,7 @@ use support::certificates::rcgen::{
 };
 use support::certificates::{Authority, CertificateParams, KeyKind, authority_params, params};
 use support::cluster;
-use support::ensure;
-use support::failure::{During, Outcome};
+use support::failure::{During, Outcome, ensure};
 use support::member::READY_MESSAGE;
 
 use crate::Builds;

@@ -2,8 +2,7 @@
 //! ours.
 
 use serde_json::json;
-use support::ensure;
-use support::failure::{During, Outcome, fail};
+use support::failure::{During, Outcome, ensure, fail};
 use support::member::{Member, WAIT};
 use support::process;
 

@@ -2,8 +2,7 @@
 
 use std::process::Command;
 
-use support::ensure;
-use support::failure::{Outcome, fail};
+use support::failure::{Outcome, ensure, fail};
 use support::process::output;
 
 use crate::cluster::{Cluster, KEY, VALUE};

@@ -9,8 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use support::ensure;
-use support::failure::{During, Failure, Outcome};
+use support::failure::{During, Failure, Outcome, ensure};
 use support::namespaces::{Machine, Unplug};
 
 use crate::api_client::Identity;
@@ -244,7 +243,7 @@ impl Cluster {
         mut condition: impl FnMut(&mut Cluster) -> Result<T, String>,
     ) -> Outcome<T> {
         wait::until(what, limit, || {
-            self.supervise().map_err(|error| error.to_string())?;
+            self.supervise()?;
             condition(self)
         })
     }
@@ -300,9 +299,8 @@ impl Cluster {
             if leader == index {
                 return Ok(());
             }
-            let id = cluster.status(index).map_err(|error| error.to_string())?.member_id;
-            let moved = cluster.masters[leader].etcd.ctl(&["move-leader", &format!("{id:x}")], None);
-            let moved = moved.map_err(|error| error.to_string())?;
+            let id = cluster.status(index)?.member_id;
+            let moved = cluster.masters[leader].etcd.ctl(&["move-leader", &format!("{id:x}")], None)?;
             Err(format!("{} leads; move-leader: {}{}", cluster.name(leader), moved.text(), moved.stderr))
         })
     }

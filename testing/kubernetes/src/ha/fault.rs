@@ -191,7 +191,7 @@ pub fn one(cluster: &mut Cluster, plan: &Plan, fault: Fault, victim: usize, role
 fn cut_off(cluster: &mut Cluster, victim: usize, others: &[usize]) -> Outcome {
     let name = cluster.name(victim).to_owned();
     let text = cluster.wait("the cut master is not ready", SOON, |cluster| {
-        let plane = cluster.masters[victim].plane().map_err(|error| error.to_string())?;
+        let plane = cluster.masters[victim].plane()?;
         plane.ready().err().ok_or_else(|| "it is ready".to_owned())
     })?;
     let failed = text.lines().filter(|line| line.starts_with("[-]")).collect::<Vec<_>>().join("\n");

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use support::ensure;
-use support::failure::{Failure, Outcome, fail};
+use support::failure::{Failure, Outcome, ensure, fail};
 use support::http::Response;
 
 use crate::api_client::{Client, Identity};
@@ -91,7 +90,7 @@ fn list_through_all(cluster: &Cluster, path: &str) -> Outcome<Vec<BTreeMap<Strin
 /// Sends a GET, retrying on the status 429 that an API server returns while it refills a cache.
 fn get_when_cached(client: &mut Client, path: &str) -> Outcome<Response> {
     wait::until("an API server with its caches filled", SOON, || {
-        let answer = client.get(path).map_err(|error| error.to_string())?;
+        let answer = client.get(path)?;
         if answer.status == 429 { Err("status 429".to_owned()) } else { Ok(answer) }
     })
 }
@@ -197,7 +196,7 @@ pub fn members_agree(cluster: &mut Cluster) -> Outcome {
     cluster.transcript.check("all members name one leader", true);
     // Hashes are comparable only at the same compact revision, so retry if a compaction intervenes.
     let hashes = cluster.wait("comparable hashes", SOON, |cluster| {
-        let revision = cluster.status(leader).map_err(|error| error.to_string())?.revision;
+        let revision = cluster.status(leader)?.revision;
         let one = |index: usize| hash(cluster, index, revision).map_err(|error| error.to_string());
         let all: Vec<(u64, i64)> = (0..cluster.masters.len()).map(one).collect::<Result<_, _>>()?;
         let compacted: BTreeSet<i64> = all.iter().map(|(_, compacted)| *compacted).collect();

@@ -279,7 +279,7 @@ fn kubeadm(cluster: &mut Cluster, index: usize, words: &[&str]) -> Outcome<Strin
     let name: String = name.chars().take(40).collect();
     let mut process = process::start(&name, &master.folder.join("logs"), &mut command)?;
     let status = cluster.wait("kubeadm ends", KUBEADM_LIMIT, |cluster| {
-        run_manifest(cluster, index).map_err(|error| error.to_string())?;
+        run_manifest(cluster, index)?;
         process::exit_text(&mut process)
     })?;
     if status != "exit status: 0" {

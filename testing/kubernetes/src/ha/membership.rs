@@ -81,7 +81,7 @@ fn start_and_promote(cluster: &mut Cluster, new: usize, through: usize, id: &str
     etcd.spawn()?;
     let started = Instant::now();
     cluster.wait("the learner is promoted", SOON, |cluster| {
-        let refused = promote(cluster, through, id).map_err(|error| error.to_string())?;
+        let refused = promote(cluster, through, id)?;
         refused.map_or(Ok(()), Err)
     })?;
     let promoted = started.elapsed();

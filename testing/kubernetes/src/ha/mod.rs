@@ -186,7 +186,7 @@ fn start(cluster: &mut Cluster) -> Outcome {
     ];
     for index in cluster.all() {
         cluster.wait("nodes are ready", SOON, |cluster| {
-            let text = cluster.kubectl(index, &arguments).map_err(|error| error.to_string())?.text();
+            let text = cluster.kubectl(index, &arguments)?.text();
             if text == wanted { Ok(()) } else { Err(text) }
         })?;
         let name = cluster.name(index).to_owned();

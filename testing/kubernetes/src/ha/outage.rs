@@ -96,7 +96,7 @@ fn check_requests_fail(cluster: &mut Cluster, survivor: usize) -> Outcome {
         .check("a get of resourceVersion=0, which allows old state, answers", cached.status == 200);
     // The refused object is not checked for absence, because its proposal may still commit later.
     let ready = cluster.wait("the survivor's API server is not ready", SOON, |cluster| {
-        let plane = cluster.masters[survivor].plane().map_err(|error| error.to_string())?;
+        let plane = cluster.masters[survivor].plane()?;
         plane.ready().err().ok_or_else(|| "it is ready".to_owned())
     });
     cluster.transcript.check("the survivor's API server fails /readyz", ready.is_ok());

@@ -5,8 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use support::ensure;
-use support::failure::{Failure, Outcome};
+use support::failure::{Failure, Outcome, ensure};
 
 use crate::ha::cluster::{Cluster, SOON};
 use crate::ha::load::Written;
@@ -42,7 +41,7 @@ pub fn from_snapshot(cluster: &mut Cluster, plan: &Plan) -> Outcome {
     let ready = since.elapsed();
     for index in &all {
         cluster.wait("the API servers converge", SOON, |cluster| {
-            let plane = cluster.masters[*index].plane().map_err(|error| error.to_string())?;
+            let plane = cluster.masters[*index].plane()?;
             plane.ready()?;
             let list = plane.admin().get(&path).and_then(|answer| answer.must("list"));
             list.map(|_| ()).map_err(|error| error.to_string())

@@ -68,7 +68,7 @@ pub fn paused(bench: &mut Bench) -> Outcome {
     }
     bench.transcript.check("a get of resourceVersion=0, which allows old state, answers", from_cache == 200);
     wait::until("kubectl get answers again", SOON, || {
-        let ran = bench.kubectl(&get_words(), None).map_err(|error| error.to_string())?;
+        let ran = bench.kubectl(&get_words(), None)?;
         if ran.success { Ok(()) } else { Err(ran.stderr) }
     })?;
     let there = bench.kubectl(&["-n", "shop", "get", "configmap", "late"], None)?.success;

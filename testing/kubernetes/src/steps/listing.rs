@@ -12,7 +12,7 @@ pub fn compaction(bench: &mut Bench) -> Outcome {
     const KEY: &str = "compact_rev_key";
     let [first, second] = [1, 2].map(|count| {
         wait::until("compact_rev_key moves", 2 * SOON, || {
-            let stored = bench.etcd.stored(KEY).map_err(|error| error.to_string())?;
+            let stored = bench.etcd.stored(KEY)?;
             let stored = stored.get(KEY).ok_or("no key")?;
             let revision = String::from_utf8_lossy(&stored.value).into_owned();
             if stored.version >= count { Ok((stored.version, revision)) } else { Err(revision) }
@@ -22,8 +22,7 @@ pub fn compaction(bench: &mut Bench) -> Outcome {
     bench.transcript.remark(&format!("compact_rev_key: version and revision {first:?}, later {second:?}"));
     bench.transcript.check("compact_rev_key counts the rounds", second.0 >= 2);
     let refused = wait::until("the old revision is gone", SOON, || {
-        let old = bench.etcd.ctl(&["get", "/registry/namespaces/shop", "--rev=2"], None);
-        let old = old.map_err(|error| error.to_string())?;
+        let old = bench.etcd.ctl(&["get", "/registry/namespaces/shop", "--rev=2"], None)?;
         if old.success { Err("it is still readable".to_owned()) } else { Ok(old.stderr) }
     })?;
     bench.transcript.command("etcdctl get /registry/namespaces/shop --rev=2");
@@ -34,7 +33,7 @@ pub fn compaction(bench: &mut Bench) -> Outcome {
     const OLD: &str = "/api/v1/namespaces?resourceVersion=2&resourceVersionMatch=Exact";
     let expired = wait::until("a list at that revision is refused", SOON, || {
         let answer = bench.control_plane().and_then(|plane| plane.admin().get(OLD));
-        let status = answer.map_err(|error| error.to_string())?.status;
+        let status = answer?.status;
         if status == 410 { Ok(()) } else { Err(format!("status {status}")) }
     });
     bench.transcript.check("the API server refuses a list at that revision as expired", expired.is_ok());

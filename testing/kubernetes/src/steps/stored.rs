@@ -37,8 +37,8 @@ pub fn places(bench: &mut Bench) -> Outcome {
         let arguments: Vec<&str> = ["get"].into_iter().chain(object.split(' ')).collect();
         let arguments = [&arguments[..], &["-o", "jsonpath={.metadata.resourceVersion}"]].concat();
         let stored = wait::until(object, SOON, || {
-            let version = bench.kubectl_output(&arguments).map_err(|error| error.to_string())?;
-            let all = bench.etcd.stored(key).map_err(|error| error.to_string())?;
+            let version = bench.kubectl_output(&arguments)?;
+            let all = bench.etcd.stored(key)?;
             let stored = all.get(*key).ok_or_else(|| format!("no key {key}"))?;
             if stored.mod_revision.to_string() == version {
                 return Ok(stored.clone());

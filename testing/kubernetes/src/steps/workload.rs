@@ -36,7 +36,7 @@ fn addresses(bench: &mut Bench, count: usize) -> Outcome {
     bench.transcript.command(&format!("kubectl {command}"));
     let arguments: Vec<&str> = command.split(' ').chain(["-o", output]).collect();
     wait::until("the addresses of the service", SOON, || {
-        let text = bench.kubectl_output(&arguments).map_err(|error| error.to_string())?;
+        let text = bench.kubectl_output(&arguments)?;
         let addresses: BTreeSet<&str> = text.split_whitespace().collect();
         if addresses.len() == count { Ok(()) } else { Err(format!("{} addresses", addresses.len())) }
     })?;

@@ -3,8 +3,7 @@
 use std::process::Command;
 
 use support::cluster;
-use support::ensure;
-use support::failure::{During, Outcome, fail};
+use support::failure::{During, Outcome, ensure, fail};
 use support::member::{Member, Programs, WAIT};
 use support::process::output;
 use tempfile::TempDir;
@@ -37,7 +36,7 @@ pub fn check(options: &Options, origin: &str, fixture: &Fixture, urls: &[Urls]) 
             let what = if bumped { "restored and bumped" } else { "restored" };
             let title = format!("{origin}, {what} by {by}, at {at}");
             let restored = Restored { title, tool, servers, bumped };
-            restored.check(options, fixture, urls).during(restored.title.to_string())?;
+            restored.check(options, fixture, urls).during(&restored.title)?;
         }
     }
     for (title, words, tool, servers) in [

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
 
-use support::ensure;
+use support::failure::ensure;
 use tempfile::TempDir;
 
 use super::{Outcome, text};

@@ -4,8 +4,7 @@ use std::path::Path;
 
 use serde_json::json;
 use support::cluster;
-use support::ensure;
-use support::failure::{OrFail, Outcome};
+use support::failure::{OrFail, Outcome, ensure};
 use support::http::{Client, TIMEOUT};
 use support::member::{Member, Programs, WAIT};
 
