@@ -1,6 +1,6 @@
 //! `cargo xtask bench`: measures Go's etcd and ours under the same load, using `testing/bench`.
 //!
-//! Needs `cargo xtask peers etcd-3.7`. Passes on all arguments except `--peers`. Measures the programs of a release,
+//! Needs `cargo xtask upstream etcd-3.7`. Passes on all arguments except `--upstream`. Measures the programs of a release,
 //! unless `--ours` is given. `--smoke` and `--check` time nothing, so they use the debug build of `bench` and no profile.
 
 use crate::programs::Source;
@@ -9,18 +9,18 @@ use crate::{Command, Failure, programs};
 
 pub const COMMAND: Command = Command {
     name: "bench",
-    about: "Go's etcd and ours under the same load [--rows NAMES] [--tls] [--save] [--check] [--peers DIR] [--ours PATH] [--help]",
+    about: "Go's etcd and ours under the same load [--rows NAMES] [--tls] [--save] [--check] [--upstream DIR] [--ours PATH] [--help]",
     run: bench,
 };
 
 fn bench(arguments: &[String]) -> Result<(), Failure> {
-    let mut peers = root().join(".peers");
+    let mut upstream = root().join(".upstream");
     let mut rest = Vec::new();
     let mut all = arguments.iter();
     while let Some(argument) = all.next() {
-        if argument == "--peers" {
-            let folder = all.next().ok_or_else(|| Failure("--peers: no folder".to_owned()))?;
-            peers = std::env::current_dir()?.join(folder);
+        if argument == "--upstream" {
+            let folder = all.next().ok_or_else(|| Failure("--upstream: no folder".to_owned()))?;
+            upstream = std::env::current_dir()?.join(folder);
         } else {
             rest.push(argument.clone());
         }
@@ -31,7 +31,7 @@ fn bench(arguments: &[String]) -> Result<(), Failure> {
     }
     let mut paths = Vec::new();
     if !given("--go") {
-        paths.extend(["--go".to_owned(), peers.join("etcd-3.7").join("etcd").display().to_string()]);
+        paths.extend(["--go".to_owned(), upstream.join("etcd-3.7").join("etcd").display().to_string()]);
     }
     if !given("--ours") && !given("--help") {
         let source = if given("--smoke") { Source::NoProfile } else { Source::NewProfile };

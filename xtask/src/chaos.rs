@@ -28,9 +28,9 @@ fn chaos(arguments: &[String]) -> Result<(), Failure> {
     if needs_program && !given("--ours") && (is_mixed || !given("--go")) {
         all.extend(["--ours".to_owned(), shell::ours()?.join("etcd").display().to_string()]);
     }
-    for (kind, flag, peer) in [("go", "--go", "etcd-3.7"), ("go-3.6", "--go-3.6", "etcd-3.6")] {
+    for (kind, flag, build) in [("go", "--go", "etcd-3.7"), ("go-3.6", "--go-3.6", "etcd-3.6")] {
         if names(kind) && !given(flag) {
-            let etcd = root().join(".peers").join(peer).join("etcd");
+            let etcd = root().join(".upstream").join(build).join("etcd");
             all.extend([flag.to_owned(), etcd.display().to_string()]);
         }
     }

@@ -7,7 +7,7 @@ pub const COMMAND: Command =
     Command { name: "ci", about: "format, tidy, dependencies, lints, tests, short simulations", run: ci };
 
 /// Seeds per simulator: enough to hit each kind of fault many times, in about half a minute.
-const SIMULATIONS: [(&str, &str); 2] = [("sim", "5000"), ("member-sim", "40")];
+const SIMULATIONS: [(&str, &str); 2] = [("raft-sim", "5000"), ("member-sim", "40")];
 
 fn ci(_: &[String]) -> Result<(), Failure> {
     run("format", &mut cargo(&["fmt", "--all", "--", "--check"]))?;

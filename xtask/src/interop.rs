@@ -1,6 +1,6 @@
 //! `cargo xtask interop`: compares our programs with etcd's. `testing/interop` describes the suites.
 //!
-//! Needs the programs of `cargo xtask peers` (or `--peers DIR`), and Go for the suites `wal` and `bolt`.
+//! Needs the programs of `cargo xtask upstream` (or `--upstream DIR`), and Go for the suites `wal` and `bolt`.
 //! The suite `tls-clients` needs Go, curl, OpenSSL and a JDK, and `switch` needs OpenSSL.
 //! Builds our programs, unless `--ours` names a folder with `etcd`, `etcdctl` and `etcdutl`. Other arguments
 //! select suites.
@@ -8,11 +8,11 @@
 use std::path::{Path, PathBuf};
 
 use crate::shell::{self, root};
-use crate::{Command, Failure, peers};
+use crate::{Command, Failure, upstream};
 
 pub const COMMAND: Command = Command {
     name: "interop",
-    about: "etcd's own programs against ours [--peers DIR] [--ours DIR] [--seed S] [--requests N] [--rounds N] [suites…]",
+    about: "etcd's own programs against ours [--upstream DIR] [--ours DIR] [--seed S] [--requests N] [--rounds N] [suites…]",
     run: interop,
 };
 
@@ -24,7 +24,7 @@ const CASES: &[&str] = &["etcdctl", "etcdctl-cluster", "etcdutl", "terminal", "s
 const OTHERS: &[&str] = &["wal", "bolt", "peer", "switch", "tls-clients"];
 
 struct Options {
-    peers: PathBuf,
+    upstream: PathBuf,
     ours: Option<PathBuf>,
     /// Options for the differential suites.
     counts: Vec<String>,
@@ -60,24 +60,24 @@ fn interop(arguments: &[String]) -> Result<(), Failure> {
     let suites: Vec<&str> = DIFFERENTIAL.iter().copied().filter(|suite| chosen(suite)).collect();
     if !suites.is_empty() {
         let mut run = shell::harness("interop-differential")?;
-        run.arg("--peers").arg(&options.peers).arg("--ours").arg(ours.join("etcd"));
+        run.arg("--upstream").arg(&options.upstream).arg("--ours").arg(ours.join("etcd"));
         run.args(&options.counts).args(suites);
         together.push(("differential", run));
     }
     let suites: Vec<&str> = CASES.iter().copied().filter(|suite| chosen(suite)).collect();
     if !suites.is_empty() {
         let mut run = shell::harness("interop-cases")?;
-        run.arg("--peers").arg(&options.peers).arg("--ours").arg(&ours).args(suites);
+        run.arg("--upstream").arg(&options.upstream).arg("--ours").arg(&ours).args(suites);
         together.push(("command line tools", run));
     }
     if chosen("peer") {
         let mut run = shell::harness("interop-peer")?;
-        run.arg("--peers").arg(&options.peers).arg("--ours").arg(ours.join("etcd"));
+        run.arg("--upstream").arg(&options.upstream).arg("--ours").arg(ours.join("etcd"));
         together.push(("mixed clusters", run));
     }
     if chosen("switch") {
         let mut run = shell::harness("interop-switch")?;
-        run.arg("--peers").arg(&options.peers).arg("--ours").arg(&ours);
+        run.arg("--upstream").arg(&options.upstream).arg("--ours").arg(&ours);
         together.push(("check switch", run));
     }
     shell::run_together(together).into_iter().for_each(note);
@@ -89,12 +89,12 @@ fn interop(arguments: &[String]) -> Result<(), Failure> {
 
 fn options(arguments: &[String]) -> Result<Options, Failure> {
     let mut options =
-        Options { peers: root().join(".peers"), ours: None, counts: Vec::new(), suites: Vec::new() };
+        Options { upstream: root().join(".upstream"), ours: None, counts: Vec::new(), suites: Vec::new() };
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
         let mut value = || rest.next().cloned().ok_or_else(|| Failure(format!("{argument} needs a value")));
         match argument.as_str() {
-            "--peers" => options.peers = absolute(&value()?)?,
+            "--upstream" => options.upstream = absolute(&value()?)?,
             "--ours" => options.ours = Some(absolute(&value()?)?),
             "--seed" | "--requests" | "--rounds" => options.counts.extend([argument.clone(), value()?]),
             suite if [DIFFERENTIAL, CASES, OTHERS].concat().contains(&suite) => {
@@ -106,9 +106,11 @@ fn options(arguments: &[String]) -> Result<Options, Failure> {
             }
         }
     }
-    let etcd = options.peers.join("etcd-3.7").join("etcd");
-    if !etcd.is_file() && options.peers == peers::folder("") {
-        return Err(Failure("no peers yet: cargo xtask peers etcd-3.7 etcd-3.6 etcd-3.5".to_owned()));
+    let etcd = options.upstream.join("etcd-3.7").join("etcd");
+    if !etcd.is_file() && options.upstream == upstream::folder("") {
+        return Err(Failure(
+            "Go's programs are not built yet: cargo xtask upstream etcd-3.7 etcd-3.6 etcd-3.5".to_owned(),
+        ));
     }
     Ok(options)
 }

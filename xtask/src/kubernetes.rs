@@ -1,6 +1,6 @@
 //! `cargo xtask kubernetes`: runs a real control plane on Go's etcd and on ours, using `testing/kubernetes`.
 //!
-//! Needs `cargo xtask peers kubernetes etcd-3.7`. Passes on all arguments (see `--help`). Builds our programs
+//! Needs `cargo xtask upstream kubernetes etcd-3.7`. Passes on all arguments (see `--help`). Builds our programs
 //! unless `--etcd` is given.
 
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use crate::{Command, Failure};
 
 pub const COMMAND: Command = Command {
     name: "kubernetes",
-    about: "a real control plane on Go's etcd and on ours must do the same [--ha [--quick|--short] [--part NAME]…] [--fill-store [--short]] [--next] [--peers DIR] [--etcd PATH --etcdctl PATH] [--reference]",
+    about: "a real control plane on Go's etcd and on ours must do the same [--ha [--quick|--short] [--part NAME]…] [--fill-store [--short]] [--next] [--upstream DIR] [--etcd PATH --etcdctl PATH] [--reference]",
     run: kubernetes,
 };
 
@@ -31,7 +31,7 @@ fn kubernetes(arguments: &[String]) -> Result<(), Failure> {
             all.extend([flag.to_owned(), path.display().to_string()]);
         }
     };
-    default("--peers", root().join(".peers"));
+    default("--upstream", root().join(".upstream"));
     default("--out", target.join("kubernetes").join(out));
     if !(given("--reference") || given("--help") || (given("--etcd") && given("--etcdctl"))) {
         let ours = shell::ours()?;

@@ -1,11 +1,11 @@
 //! `cargo xtask lockstep`: feeds the same random events to our raft core and to Go's; see
 //! `testing/interop/lockstep`.
 //!
-//! Needs Go. Builds the Go side into `.peers/lockstep` and ours with the profile `sim`, and passes on all
+//! Needs Go. Builds the Go side into `.upstream/lockstep` and ours with the profile `sim`, and passes on all
 //! arguments.
 
 use crate::shell::{self, root};
-use crate::{Command, Failure, peers};
+use crate::{Command, Failure, upstream};
 
 pub const COMMAND: Command = Command {
     name: "lockstep",
@@ -16,13 +16,13 @@ pub const COMMAND: Command = Command {
 fn lockstep(arguments: &[String]) -> Result<(), Failure> {
     build_peer()?;
     let mut run = shell::simulator("lockstep")?;
-    run.arg("--peer").arg(peers::folder("lockstep").join("lockstep")).args(arguments);
+    run.arg("--peer").arg(upstream::folder("lockstep").join("lockstep")).args(arguments);
     shell::run("lockstep", &mut run)
 }
 
 /// Builds the Go side on every run; Go's build cache skips unchanged code.
 fn build_peer() -> Result<(), Failure> {
-    let target = peers::folder("lockstep");
+    let target = upstream::folder("lockstep");
     std::fs::create_dir_all(&target)?;
     let mut go = shell::command("go", &["build", "-trimpath", "-buildvcs=false", "-o"]);
     go.arg(target.join("lockstep")).arg(".");

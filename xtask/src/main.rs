@@ -14,7 +14,6 @@ mod kubernetes;
 mod lockstep;
 mod mutants;
 mod outages;
-mod peers;
 mod pgo;
 mod power;
 mod programs;
@@ -22,6 +21,7 @@ mod release;
 mod released;
 mod shell;
 mod tidy;
+mod upstream;
 
 use std::process::ExitCode;
 
@@ -47,7 +47,7 @@ const COMMANDS: &[Command] = &[
     tidy::COMMAND,
     dependencies::COMMAND,
     release::COMMAND,
-    peers::COMMAND,
+    upstream::COMMAND,
     fuzz::COMMAND,
     interop::COMMAND,
     kubernetes::COMMAND,

@@ -236,12 +236,12 @@ fn mutate(copy: &Path, mutant: &Mutant) -> Result<(), Failure> {
 /// Returns the violation that the simulator found, if any.
 fn simulate(copy: &Path, mutant: &Mutant) -> Result<Option<String>, Failure> {
     let target = root().join("target").join("mutants").join("target");
-    let mut build = cargo(&["build", "--quiet", "--profile", "sim", "--locked", "--package", "sim"]);
+    let mut build = cargo(&["build", "--quiet", "--profile", "sim", "--locked", "--package", "raft-sim"]);
     build.current_dir(copy).env("CARGO_TARGET_DIR", &target).env("RUSTFLAGS", "-A unused");
     if !build.status()?.success() {
         return Err(Failure(format!("{} does not build", mutant.name)));
     }
-    let mut sim = std::process::Command::new(target.join("sim").join("sim"));
+    let mut sim = std::process::Command::new(target.join("sim").join("raft-sim"));
     let output = sim.args(mutant.simulation).stdin(Stdio::null()).output()?;
     if output.status.success() {
         return Ok(None);

@@ -13,7 +13,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::shell::{self, command};
-use crate::{Command, Failure, help, peers, programs};
+use crate::{Command, Failure, help, programs, upstream};
 
 pub const COMMAND: Command = Command {
     name: "released",
@@ -36,7 +36,7 @@ fn released(arguments: &[String]) -> Result<(), Failure> {
             _ => return Err(Failure("the options are --newest and --ours DIR".to_owned())),
         }
     }
-    let (ours, go) = (ours.map_or_else(shell::ours, Ok)?, peers::built("etcd-3.7")?);
+    let (ours, go) = (ours.map_or_else(shell::ours, Ok)?, upstream::built("etcd-3.7")?);
     for commit in commits {
         let old = build(commit)?;
         compare_help(commit, &old, &ours)?;

@@ -43,7 +43,7 @@ pub fn harness(name: &str) -> Result<Command, Failure> {
 pub fn simulator(name: &str) -> Result<Command, Failure> {
     let mut build = cargo(&["build", "--locked", "--profile", "sim", "--bin", name]);
     // All are selected each time, so that they share their libraries.
-    build.args(["--package=sim", "--package=member-sim", "--package=lockstep"]);
+    build.args(["--package=raft-sim", "--package=member-sim", "--package=lockstep"]);
     run(&format!("build {name}"), &mut build)?;
     Ok(command(&target().join("sim").join(name).to_string_lossy(), &[]))
 }

@@ -28,7 +28,7 @@ pub fn run(options: &Options) -> Outcome {
         fs::read_to_string(&path).during(path.display())
     };
     let shipped = Shipped { unit: read("etcd.service")?, env: read("cluster.env")? };
-    let reference = options.peer("etcd 3.7.5", "3.7");
+    let reference = options.go("etcd 3.7.5", "3.7");
     compare(&run_side(&reference, &shipped)?, &run_side(&options.ours(), &shipped)?)
 }
 

@@ -22,7 +22,7 @@ const LIMIT: Duration = Duration::from_secs(90);
 pub fn suite(options: &Options) -> Outcome {
     let unit = fs::read_to_string(options.root.join("deploy").join("etcd.service"));
     let unit = unit.during("deploy/etcd.service")?;
-    compare(&check(&options.peer("etcd 3.7.5", "3.7"), &unit)?, &check(&options.ours(), &unit)?)
+    compare(&check(&options.go("etcd 3.7.5", "3.7"), &unit)?, &check(&options.ours(), &unit)?)
 }
 
 fn check(side: &Side, unit: &str) -> Outcome<Transcript> {

@@ -9,9 +9,9 @@ use crate::Side;
 #[derive(Parser)]
 #[command(args_override_self = true)]
 pub struct Options {
-    /// Folder with the programs of `cargo xtask peers`
+    /// Folder with the programs of `cargo xtask upstream`
     #[arg(long)]
-    pub peers: PathBuf,
+    pub upstream: PathBuf,
     /// Folder with our `etcd` and `etcdctl`
     #[arg(long)]
     pub ours: PathBuf,
@@ -27,8 +27,8 @@ pub struct Options {
 
 impl Options {
     /// Returns Go's etcd of the given release, such as `3.7`.
-    pub fn peer(&self, name: &'static str, release: &str) -> Side {
-        Side { name, programs: self.peers.join(format!("etcd-{release}")) }
+    pub fn go(&self, name: &'static str, release: &str) -> Side {
+        Side { name, programs: self.upstream.join(format!("etcd-{release}")) }
     }
 
     pub fn ours(&self) -> Side {

@@ -35,11 +35,11 @@ const STORED: [(&str, &str); 3] = [("kubeadm-1.20", "3.5"), ("kubeadm-1.30", "3.
 const LOAD_INTERVAL: Duration = Duration::from_millis(50);
 
 pub fn run(options: &Options) -> Outcome {
-    let (etcd, ours) = (options.peer("etcd 3.7.5", "3.7"), options.ours());
+    let (etcd, ours) = (options.go("etcd 3.7.5", "3.7"), options.ours());
     both(options, GENERATED, &etcd, &ours)?;
     for (manifest, release) in STORED {
         // etcd 3.7 has removed flags that these manifests use, so compare with an older release.
-        both(options, manifest, &options.peer("matching etcd release", release), &ours)?;
+        both(options, manifest, &options.go("matching etcd release", release), &ours)?;
     }
     Ok(())
 }
@@ -57,7 +57,7 @@ fn in_namespaces(options: &Options, manifest: &str, side: &Side) -> Outcome<Tran
     let status = support::namespaces::this_program()?
         .stdin(std::process::Stdio::null())
         .arg(INSIDE)
-        .args([folder.path(), &side.programs, &options.peers])
+        .args([folder.path(), &side.programs, &options.upstream])
         .arg(manifest_path(options, manifest))
         .arg(options.seconds.to_string())
         .status()
@@ -80,13 +80,13 @@ fn manifest_path(options: &Options, manifest: &str) -> PathBuf {
 
 /// Runs the checks. This is the entry point inside the namespaces.
 pub fn inside(arguments: &[String]) -> Outcome {
-    let [folder, programs, peers, manifest, seconds] = arguments else {
+    let [folder, programs, upstream, manifest, seconds] = arguments else {
         return fail("this option is for internal use only");
     };
     let node = Node {
         folder: PathBuf::from(folder),
         programs: PathBuf::from(programs),
-        kubeadm: PathBuf::from(peers).join("kubernetes").join("kubeadm"),
+        kubeadm: PathBuf::from(upstream).join("kubernetes").join("kubeadm"),
     };
     let seconds = seconds.parse().during("seconds")?;
     namespaces::set_up(&node.folder)?;

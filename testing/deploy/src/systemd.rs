@@ -20,7 +20,7 @@ const PKI: &str = "/etc/etcd/pki";
 pub fn run(options: &Options) -> Outcome {
     let unit = fs::read_to_string(options.root.join("deploy").join("etcd.service"));
     let unit = unit.during("deploy/etcd.service")?;
-    let reference = options.peer("etcd 3.7.5", "3.7");
+    let reference = options.go("etcd 3.7.5", "3.7");
     compare(&in_machine(&reference, &unit)?, &in_machine(&options.ours(), &unit)?)
 }
 

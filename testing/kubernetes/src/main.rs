@@ -62,8 +62,8 @@ fn main() -> ExitCode {
 
 fn both(options: &Options) -> Outcome {
     wait::listen_for_interrupts()?;
-    let kubernetes = program(&options.peers, if options.next { "kubernetes-next" } else { "kubernetes" })?;
-    let go = program(&options.peers, "etcd-3.7")?;
+    let kubernetes = program(&options.upstream, if options.next { "kubernetes-next" } else { "kubernetes" })?;
+    let go = program(&options.upstream, "etcd-3.7")?;
     let go = Programs {
         etcd: program(&go, "etcd")?,
         etcdctl: program(&go, "etcdctl")?,
@@ -111,7 +111,7 @@ fn both(options: &Options) -> Outcome {
 
 fn program(folder: &Path, name: &str) -> Outcome<PathBuf> {
     let path = folder.join(name);
-    fs::canonicalize(&path).during(format!("{} (made by cargo xtask peers)", path.display()))
+    fs::canonicalize(&path).during(format!("{} (made by cargo xtask upstream)", path.display()))
 }
 
 /// Runs the script on one etcd. Returns the results and whether all checks passed.

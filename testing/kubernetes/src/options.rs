@@ -52,8 +52,8 @@ pub enum Script {
 #[command(args_override_self = true)]
 pub struct Options {
     /// Folder with Go's etcd-3.7 and kubernetes programs
-    #[arg(long, default_value = ".peers")]
-    pub peers: PathBuf,
+    #[arg(long, default_value = ".upstream")]
+    pub upstream: PathBuf,
     /// Use the next Kubernetes release (the peer kubernetes-next)
     #[arg(long)]
     pub next: bool,

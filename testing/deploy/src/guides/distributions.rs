@@ -22,7 +22,7 @@ pub fn run(options: &Options, distribution: &'static str) -> Outcome {
     let start = |program| format!("ln -sf {program} /opt/etcd; systemctl restart etcd");
     let has_storage =
         |version| format!("etcdctl endpoint status -w fields | grep 'StorageVersion.*{version}'");
-    host.receive(&options.peers.join("etcd-3.6/etcd"), "etcd-3.6")?;
+    host.receive(&options.upstream.join("etcd-3.6/etcd"), "etcd-3.6")?;
     host.receive(&options.root.join(format!("testing/deploy/distributions/{distribution}.sh")), "prepare")?;
     host.run("ip address add 10.0.0.11/32 dev lo; mkdir -p /opt; . ./prepare; systemctl daemon-reload")?;
     host.run(&start(ETCD))?;

@@ -39,13 +39,13 @@ fn build_and_enter(options: &Options) -> Outcome {
     }
     println!("   two builds, in different folders and with different umasks: one archive");
 
-    let peers = options.peers.canonicalize()?;
-    let path = format!("{}:{}/kubernetes:/usr/sbin:/usr/bin:/sbin:/bin", ours.display(), peers.display());
+    let upstream = options.upstream.canonicalize()?;
+    let path = format!("{}:{}/kubernetes:/usr/sbin:/usr/bin:/sbin:/bin", ours.display(), upstream.display());
     let mut inside = support::namespaces::this_program()?;
     inside
         .stdin(std::process::Stdio::null())
         .arg(INSIDE)
-        .arg(peers.join("etcd-3.6/etcd"))
+        .arg(upstream.join("etcd-3.6/etcd"))
         .current_dir(&folder);
     // The user's variables could point the tools at a proxy or at a real cluster.
     let status = inside.env_clear().env("PATH", path).env("HOME", folder.path()).status()?;

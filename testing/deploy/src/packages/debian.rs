@@ -26,7 +26,7 @@ pub struct Debian(Machine);
 
 impl Debian {
     /// Boots a copy of the root `system`.
-    pub fn boot(system: &Path, release: &Path, peers: &Path) -> Outcome<Debian> {
+    pub fn boot(system: &Path, release: &Path, upstream: &Path) -> Outcome<Debian> {
         let root = TempDir::new()?;
         let copy = |from: &Path, to: &str| {
             succeed(Command::new("cp").arg("-a").arg(from.join(".")).arg(root.path().join(to)))
@@ -34,7 +34,7 @@ impl Debian {
         copy(system, "")?;
         copy(release, "srv")?;
         for name in ["etcd-3.5", "etcd-3.6"] {
-            copy(&peers.join(name), &format!("srv/{name}"))?;
+            copy(&upstream.join(name), &format!("srv/{name}"))?;
         }
         succeed(Command::new("sh").args(["-ec", SET_UP]).current_dir(&root))?;
         Machine::boot_system(root).map(Debian)

@@ -28,7 +28,7 @@ pub fn run(options: &Options) -> Outcome {
     succeed(Command::new(issue).args(master::CERTIFICATES).current_dir(&release))?;
 
     let system = bootstrap::root(&options.root.join("target/debootstrap"))?;
-    let debian = Debian::boot(&system, &release, &options.peers)?;
+    let debian = Debian::boot(&system, &release, &options.upstream)?;
     let (install, switch) = (Guide::read("docs/install.md")?, Guide::read("docs/switch/systemd.md")?);
     install::packages(&debian, &install)?;
     refusals::check(&debian)?;

@@ -40,8 +40,8 @@ use transcript::Tally;
 #[derive(Parser)]
 #[command(args_override_self = true)]
 pub struct Options {
-    /// Folder with the programs of `cargo xtask peers`
-    #[arg(long = "peers", value_parser = PathBufValueParser::new().map(|peers| Programs::in_folder(peers.join("etcd-3.7"))))]
+    /// Folder with the programs of `cargo xtask upstream`
+    #[arg(long = "upstream", value_parser = PathBufValueParser::new().map(|upstream| Programs::in_folder(upstream.join("etcd-3.7"))))]
     pub theirs: Programs,
     /// Folder with our programs
     #[arg(long, value_parser = PathBufValueParser::new().map(Programs::in_folder))]

@@ -7,9 +7,9 @@ use clap::Parser;
 #[derive(Clone, Parser)]
 #[command(args_override_self = true)]
 pub struct Options {
-    /// Folder with the programs of `cargo xtask peers`
+    /// Folder with the programs of `cargo xtask upstream`
     #[arg(long)]
-    pub peers: PathBuf,
+    pub upstream: PathBuf,
     /// Our `etcd`
     #[arg(long)]
     pub ours: PathBuf,
@@ -28,11 +28,11 @@ pub struct Options {
 
 impl Options {
     pub fn etcd(&self) -> PathBuf {
-        self.peers.join("etcd-3.7").join("etcd")
+        self.upstream.join("etcd-3.7").join("etcd")
     }
 
     /// Returns the path of an older release, such as `3.6`.
     pub fn old_etcd(&self, release: &str) -> PathBuf {
-        self.peers.join(format!("etcd-{release}")).join("etcd")
+        self.upstream.join(format!("etcd-{release}")).join("etcd")
     }
 }

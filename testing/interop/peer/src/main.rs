@@ -56,9 +56,9 @@ const SUITES: [Suite; 9] = [
 #[derive(Parser)]
 #[command(args_override_self = true)]
 struct Options {
-    /// Folder with the programs of `cargo xtask peers`
+    /// Folder with the programs of `cargo xtask upstream`
     #[arg(long)]
-    peers: PathBuf,
+    upstream: PathBuf,
     /// Our `etcd`
     #[arg(long)]
     ours: PathBuf,
@@ -70,14 +70,14 @@ fn main() -> ExitCode {
     program::exit_code("interop-peer", run(Options::parse()))
 }
 
-fn run(Options { peers, ours, suites }: Options) -> Outcome {
+fn run(Options { upstream, ours, suites }: Options) -> Outcome {
     let ours = std::path::absolute(ours)?;
-    let etcd_3_7 = Programs::in_folder(peers.join("etcd-3.7"));
+    let etcd_3_7 = Programs::in_folder(upstream.join("etcd-3.7"));
     let build =
         |folder: PathBuf| Programs { etcdctl: etcd_3_7.etcdctl.clone(), ..Programs::in_folder(folder) };
     let builds = Builds {
-        etcd_3_6: build(peers.join("etcd-3.6")),
-        etcd_3_5: build(peers.join("etcd-3.5")),
+        etcd_3_6: build(upstream.join("etcd-3.6")),
+        etcd_3_5: build(upstream.join("etcd-3.5")),
         ours: Programs { etcd: ours.clone(), ..build(ours.with_file_name("")) },
         etcd_3_7,
     };

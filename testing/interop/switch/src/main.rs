@@ -1,7 +1,7 @@
 //! Runs `etcdctl check switch` against prepared clusters of Go's etcd, then really switches each cluster to our
 //! etcd. The verdict must agree with the result, and the check must write nothing. Needs `openssl`.
 //!
-//!     interop-switch --peers DIR --ours DIR [PART OF A SCENARIO'S NAME]
+//!     interop-switch --upstream DIR --ours DIR [PART OF A SCENARIO'S NAME]
 
 mod cluster;
 mod forms;
@@ -25,13 +25,13 @@ use scenarios::{Expected, SCENARIOS, Scenario};
 const WORKERS: usize = 8;
 
 pub struct Builds {
-    peers: PathBuf,
+    upstream: PathBuf,
     pub ours: Programs,
 }
 
 impl Builds {
     pub fn theirs(&self, release: &str) -> Programs {
-        Programs::in_folder(self.peers.join(format!("etcd-{release}")))
+        Programs::in_folder(self.upstream.join(format!("etcd-{release}")))
     }
 }
 
@@ -42,10 +42,10 @@ fn main() -> ExitCode {
 fn run_all() -> Outcome {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let ["--peers", peers, "--ours", ours, ref parts @ ..] = arguments[..] else {
-        return fail("usage: interop-switch --peers DIR --ours DIR [PART OF A SCENARIO'S NAME]");
+    let ["--upstream", upstream, "--ours", ours, ref parts @ ..] = arguments[..] else {
+        return fail("usage: interop-switch --upstream DIR --ours DIR [PART OF A SCENARIO'S NAME]");
     };
-    let builds = Builds { peers: peers.into(), ours: Programs::in_folder(ours) };
+    let builds = Builds { upstream: upstream.into(), ours: Programs::in_folder(ours) };
     let pki = tempfile::tempdir()?;
     process::output(Command::new("sh").args(["-ec", include_str!("pki.sh")]).current_dir(&pki))?;
     let chosen: Vec<&Scenario> =

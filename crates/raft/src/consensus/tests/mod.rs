@@ -1,5 +1,5 @@
 //! Scenario tests, one file per topic. They drive small clusters on a reliable network, or single members one
-//! `Ready` at a time. The simulator (`testing/sim`) covers random faults.
+//! `Ready` at a time. The simulator (`testing/raft-sim`) covers random faults.
 
 mod durability;
 mod election;

@@ -1,4 +1,4 @@
-module kelson.dev/interop/etcd37
+module kelson.dev/upstream/etcd37
 
 go 1.26.0
 

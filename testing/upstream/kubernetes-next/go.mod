@@ -1,4 +1,4 @@
-module kelson.dev/interop/kubernetes-next
+module kelson.dev/upstream/kubernetes-next
 
 go 1.27.0
 

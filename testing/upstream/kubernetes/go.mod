@@ -1,4 +1,4 @@
-module kelson.dev/interop/kubernetes
+module kelson.dev/upstream/kubernetes
 
 go 1.26.0
 

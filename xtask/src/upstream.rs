@@ -1,5 +1,5 @@
-//! `cargo xtask peers`: builds the Go programs that the tests compare with, from the versions pinned in
-//! `testing/interop/<name>`, into `.peers/<name>`. Programs that are up to date are not built again.
+//! `cargo xtask upstream`: builds the Go programs that the tests compare with, from the versions pinned in
+//! `testing/upstream/<name>`, into `.upstream/<name>`. Programs that are up to date are not built again.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,13 +8,13 @@ use crate::shell::{self, root};
 use crate::{Command, Failure};
 
 pub const COMMAND: Command = Command {
-    name: "peers",
+    name: "upstream",
     about: "build the Go programs that the interop tests run against [names…]",
-    run: peers,
+    run: upstream,
 };
 
-struct Peer {
-    /// Folder under `testing/interop` with the `go.mod`, and under `.peers` with the programs.
+struct Project {
+    /// Folder under `testing/upstream` with the `go.mod`, and under `.upstream` with the programs.
     name: &'static str,
     /// Program and Go package.
     programs: &'static [(&'static str, &'static str)],
@@ -22,13 +22,13 @@ struct Peer {
     linked_version: &'static str,
     /// The value of `GOTOOLCHAIN`: `local`, or a release that the `go` command downloads.
     toolchain: &'static str,
-    /// Whether it is built when no peer is named, as in CI.
+    /// Whether it is built when no project is named, as in CI.
     is_default: bool,
 }
 
-impl Peer {
-    const fn new(name: &'static str, programs: &'static [(&'static str, &'static str)]) -> Peer {
-        Peer { name, programs, linked_version: "", toolchain: "local", is_default: true }
+impl Project {
+    const fn new(name: &'static str, programs: &'static [(&'static str, &'static str)]) -> Project {
+        Project { name, programs, linked_version: "", toolchain: "local", is_default: true }
     }
 
     fn is_chosen(&self, names: &[String]) -> bool {
@@ -50,50 +50,50 @@ const KUBERNETES_PROGRAMS: &[(&str, &str)] = &[
     ("kubectl", "k8s.io/kubernetes/cmd/kubectl"),
 ];
 
-const PEERS: &[Peer] = &[
-    Peer::new("etcd-3.7", ETCD_PROGRAMS),
-    Peer::new("etcd-3.6", ETCD_PROGRAMS),
-    Peer::new("etcd-3.5", ETCD_PROGRAMS),
-    Peer::new("bbolt", &[("bbolt", "go.etcd.io/bbolt/cmd/bbolt")]),
-    Peer { linked_version: "1.37.3", ..Peer::new("kubernetes", KUBERNETES_PROGRAMS) },
-    Peer {
+const PROJECTS: &[Project] = &[
+    Project::new("etcd-3.7", ETCD_PROGRAMS),
+    Project::new("etcd-3.6", ETCD_PROGRAMS),
+    Project::new("etcd-3.5", ETCD_PROGRAMS),
+    Project::new("bbolt", &[("bbolt", "go.etcd.io/bbolt/cmd/bbolt")]),
+    Project { linked_version: "1.37.3", ..Project::new("kubernetes", KUBERNETES_PROGRAMS) },
+    Project {
         linked_version: "1.38.0-rc.0",
         toolchain: "go1.27.3",
         is_default: false,
-        ..Peer::new("kubernetes-next", KUBERNETES_PROGRAMS)
+        ..Project::new("kubernetes-next", KUBERNETES_PROGRAMS)
     },
 ];
 
-fn peers(names: &[String]) -> Result<(), Failure> {
-    if let Some(unknown) = names.iter().find(|name| !PEERS.iter().any(|peer| peer.name == **name)) {
-        let known: Vec<&str> = PEERS.iter().map(|peer| peer.name).collect();
-        return Err(Failure(format!("no peer {unknown:?}; there are {}", known.join(", "))));
+fn upstream(names: &[String]) -> Result<(), Failure> {
+    if let Some(unknown) = names.iter().find(|name| !PROJECTS.iter().any(|project| project.name == **name)) {
+        let known: Vec<&str> = PROJECTS.iter().map(|project| project.name).collect();
+        return Err(Failure(format!("no project {unknown:?}; there are {}", known.join(", "))));
     }
-    for peer in PEERS.iter().filter(|peer| peer.is_chosen(names)) {
-        build(peer)?;
+    for project in PROJECTS.iter().filter(|project| project.is_chosen(names)) {
+        build(project)?;
     }
     Ok(())
 }
 
-/// Returns the folder with a peer's programs.
+/// Returns the folder with a project's programs.
 pub fn folder(name: &str) -> PathBuf {
-    root().join(".peers").join(name)
+    root().join(".upstream").join(name)
 }
 
-/// Builds a peer's programs unless they are up to date, and returns their folder.
+/// Builds a project's programs unless they are up to date, and returns their folder.
 pub fn built(name: &str) -> Result<PathBuf, Failure> {
-    peers(&[name.to_owned()])?;
+    upstream(&[name.to_owned()])?;
     Ok(folder(name))
 }
 
-fn build(peer: &Peer) -> Result<(), Failure> {
-    let source = root().join("testing").join("interop").join(peer.name);
-    let target = folder(peer.name);
-    let pins = pins(peer, &source)?;
+fn build(project: &Project) -> Result<(), Failure> {
+    let source = root().join("testing").join("upstream").join(project.name);
+    let target = folder(project.name);
+    let pins = pins(project, &source)?;
     let stamp = target.join("pins");
-    let all_there = peer.programs.iter().all(|(program, _)| target.join(program).is_file());
+    let all_there = project.programs.iter().all(|(program, _)| target.join(program).is_file());
     if all_there && fs::read_to_string(&stamp).is_ok_and(|built| built == pins) {
-        println!("== {}: built already", peer.name);
+        println!("== {}: built already", project.name);
         return Ok(());
     }
     fs::create_dir_all(&target)?;
@@ -101,15 +101,15 @@ fn build(peer: &Peer) -> Result<(), Failure> {
     // One `go build` for all programs, so that linking overlaps with compiling.
     let made = target.join("made");
     fs::create_dir_all(&made)?;
-    let flags = linker_flags(peer.linked_version);
+    let flags = linker_flags(project.linked_version);
     let mut go = shell::command("go", &["build", "-p", "2", "-trimpath", "-ldflags", &flags, "-o"]);
-    go.arg(&made).args(peer.programs.iter().map(|(_, package)| package)).current_dir(&source);
+    go.arg(&made).args(project.programs.iter().map(|(_, package)| package)).current_dir(&source);
     // `go.sum` is complete, so Go must not resolve versions again. The user's other flags are kept.
     let user_flags = std::env::var("GOFLAGS").unwrap_or_default();
     go.env("GOFLAGS", format!("{user_flags} -mod=readonly -buildvcs=false").trim());
-    go.env("GOTOOLCHAIN", peer.toolchain).env("CGO_ENABLED", "0");
-    shell::run(peer.name, &mut go)?;
-    for (program, package) in peer.programs {
+    go.env("GOTOOLCHAIN", project.toolchain).env("CGO_ENABLED", "0");
+    shell::run(project.name, &mut go)?;
+    for (program, package) in project.programs {
         fs::rename(made.join(name_of(package)), target.join(program))?;
     }
     fs::remove_dir(made)?;
@@ -124,13 +124,13 @@ fn name_of(package: &str) -> &str {
 }
 
 /// Returns all inputs of a build. The programs are rebuilt when this text changes.
-fn pins(peer: &Peer, source: &Path) -> Result<String, Failure> {
+fn pins(project: &Project, source: &Path) -> Result<String, Failure> {
     let read = |file: &str| {
         let path = source.join(file);
         fs::read_to_string(&path).map_err(|error| Failure(format!("read {}: {error}", path.display())))
     };
-    let go = shell::output(shell::command("go", &["version"]).env("GOTOOLCHAIN", peer.toolchain))?;
-    Ok(format!("{go}{}\n{}{}", linker_flags(peer.linked_version), read("go.mod")?, read("go.sum")?))
+    let go = shell::output(shell::command("go", &["version"]).env("GOTOOLCHAIN", project.toolchain))?;
+    Ok(format!("{go}{}\n{}{}", linker_flags(project.linked_version), read("go.mod")?, read("go.sum")?))
 }
 
 /// Returns the linker flags that embed the version. Kubernetes programs need it for their compatibility
@@ -170,10 +170,10 @@ mod tests {
     }
 
     #[test]
-    fn every_peer_has_its_pins() {
-        for peer in PEERS {
-            let source = root().join("testing").join("interop").join(peer.name);
-            assert!(source.join("go.mod").is_file() && source.join("go.sum").is_file(), "{}", peer.name);
+    fn every_project_has_its_pins() {
+        for project in PROJECTS {
+            let source = root().join("testing").join("upstream").join(project.name);
+            assert!(source.join("go.mod").is_file() && source.join("go.sum").is_file(), "{}", project.name);
         }
     }
 }

@@ -100,7 +100,7 @@ impl fmt::Display for Failure {
 
 /// Returns the command line that reproduces a run.
 pub fn repeat_command(seed: u64, steps: u64) -> String {
-    format!("repeat with: cargo run -p sim -- --seeds 1 --steps {steps} --seed {seed}")
+    format!("repeat with: cargo run -p raft-sim -- --seeds 1 --steps {steps} --seed {seed}")
 }
 
 /// Runs one seed: `steps` events under faults, then recovery.

@@ -1,4 +1,4 @@
-//! `sim outages`: prints how long each fault makes a cluster unavailable.
+//! `raft-sim outages`: prints how long each fault makes a cluster unavailable.
 
 use crate::check::Violation;
 use crate::timed::{Cluster, Conditions, Fault, MILLISECOND, Micros, Scenario};
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
     use crate::timed::SECOND;
 
-    /// Runs a few seeds with prompt elections. `sim outages` runs many more.
+    /// Runs a few seeds with prompt elections. `raft-sim outages` runs many more.
     fn worst(members: u64, fault: Fault, conditions: Conditions) -> Distribution {
         let scenario = Scenario { members, cluster: Cluster::Prompt, fault, conditions };
         match Distribution::of(&scenario, 4) {

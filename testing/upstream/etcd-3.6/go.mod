@@ -1,4 +1,4 @@
-module kelson.dev/interop/etcd36
+module kelson.dev/upstream/etcd36
 
 go 1.26.0
 

@@ -1,4 +1,4 @@
-module kelson.dev/interop/etcd35
+module kelson.dev/upstream/etcd35
 
 go 1.26.0
 

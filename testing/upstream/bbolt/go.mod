@@ -1,4 +1,4 @@
-module kelson.dev/interop/bbolt
+module kelson.dev/upstream/bbolt
 
 go 1.26.0
 

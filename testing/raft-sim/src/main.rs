@@ -1,11 +1,11 @@
-//! `sim --seeds N --steps N [--seed S]`: runs seeds S, S+1, ... and stops at the first violation.
+//! `raft-sim --seeds N --steps N [--seed S]`: runs seeds S, S+1, ... and stops at the first violation.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use clap::Parser;
-use sim::world::{World, repeat_command};
-use sim::{Report, run};
+use raft_sim::world::{World, repeat_command};
+use raft_sim::{Report, run};
 use support::program::exit_code;
 
 /// The running seed, which the panic hook prints when an assertion fails.
@@ -31,7 +31,10 @@ struct Options {
 fn main() -> ExitCode {
     let options = Options::parse();
     if options.mode.is_some() {
-        return exit_code("sim", sim::outages::print(options.seeds, &options.only.unwrap_or_default()));
+        return exit_code(
+            "raft-sim",
+            raft_sim::outages::print(options.seeds, &options.only.unwrap_or_default()),
+        );
     }
     let steps = options.steps;
     let default_hook = std::panic::take_hook();
