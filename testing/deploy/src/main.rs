@@ -53,7 +53,7 @@ fn main() -> ExitCode {
 }
 
 fn run(options: &Options) -> Outcome {
-    Ok(program::run_suites(SUITES, &options.suites, |suite| suite(options).map(|()| "good"))?)
+    program::run_suites(SUITES, &options.suites, |suite| suite(options).map(|()| "good"))
 }
 
 type Suite = fn(&Options) -> Outcome;

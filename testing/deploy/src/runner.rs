@@ -161,7 +161,7 @@ impl Kubelet {
     fn terminate(&mut self) -> Outcome<ExitStatus> {
         self.process.signal(Signal::TERM)?;
         let exited = self.process.wait_for_exit(Wait::up_to(GRACE).every(TICK));
-        Ok(exited.or_else(|_| self.process.stop(Signal::KILL))?)
+        exited.or_else(|_| self.process.stop(Signal::KILL))
     }
 
     pub fn log_tail(&self) -> String {
@@ -180,7 +180,7 @@ fn spawn(pod: &Pod, programs: &Path, log: &Path) -> Outcome<Process> {
         .env("PATH", programs)
         .envs(pod.environment.iter().cloned())
         .current_dir("/");
-    Ok(Process::start("the container", &mut command, log, Capture::AppendAll)?)
+    Process::start("the container", &mut command, log, Capture::AppendAll)
 }
 
 /// Sends a probe as a kubelet does: a status from 200 to 399 within the timeout is a success.

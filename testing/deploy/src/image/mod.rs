@@ -28,7 +28,7 @@ const LAYOUT: &str = "layout";
 const WAIT: Wait = Wait::up_to(Duration::from_secs(180)).every(Duration::from_millis(500));
 
 pub fn run(options: &Options) -> Outcome {
-    Ok(build_and_enter(options)?)
+    build_and_enter(options)
 }
 
 fn build_and_enter(options: &Options) -> Outcome {
