@@ -55,8 +55,8 @@ fn released(arguments: &[String]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Builds a commit's programs unless they are there, and returns their folder. A debug build takes a third of the time
-/// of a release build, and behaves the same.
+/// Builds a commit's programs unless they are there, and returns their folder. A debug build is quicker to make than a
+/// release build, and behaves the same.
 fn build(commit: &str) -> Result<PathBuf, Failure> {
     let folder = shell::target().join("released").join(commit);
     if folder.exists() {
