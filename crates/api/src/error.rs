@@ -14,6 +14,7 @@ impl From<Error> for Status {
             }
             Error::NoSpace => (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
             Error::Corrupt => (Code::DataLoss, "etcdserver: corrupt cluster"),
+            Error::Damaged => (Code::Unavailable, "etcdserver: this member's database file is damaged"),
             Error::KeyNotFound => (Code::InvalidArgument, "etcdserver: key not found"),
             Error::LeaseNotFound => (Code::NotFound, "etcdserver: requested lease not found"),
             Error::LeaseExists => (Code::FailedPrecondition, "etcdserver: lease already exists"),

@@ -212,7 +212,7 @@ pub fn for_failure(failure: &Failure, config: &Config, id: MemberId) -> Advice {
             ),
         ),
         FailureKind::Log => ("failed to write the write-ahead log", CHECK_DISK.to_owned()),
-        FailureKind::Database => {
+        FailureKind::Database | FailureKind::Damage => {
             ("failed to use the database file", if_it_recurs("check the disk with dmesg, and start again"))
         }
         FailureKind::Apply => (

@@ -87,6 +87,7 @@ pub fn log(settings: &Settings, config: &Config, data: MemberData) {
         "initial-cluster-token" => settings.initial_cluster_token,
         "quota-backend-bytes" => quota,
         "maintenance" => settings.maintenance,
+        "auto-repair" => settings.auto_repair,
         "max-request-bytes" => settings.max_request_bytes,
         "max-concurrent-streams" => settings.max_concurrent_streams,
         "pre-vote" => settings.pre_vote,

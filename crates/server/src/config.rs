@@ -43,6 +43,8 @@ pub struct Config {
     /// `--quota-backend-bytes` as given: 0 means etcd's default of 2 GiB, a negative value no quota.
     pub quota_backend_bytes: i64,
     pub maintenance: Maintenance,
+    /// Whether damaged or lost data is repaired without an operator. Damage is found and refused in any case.
+    pub auto_repair: bool,
     pub backend_batch_interval: Duration,
     pub backend_batch_limit: usize,
     pub max_request_bytes: usize,
@@ -140,6 +142,7 @@ impl Config {
             max_snapshots: 5,
             quota_backend_bytes: 0,
             maintenance: Maintenance::Auto,
+            auto_repair: true,
             backend_batch_interval: Duration::from_millis(100),
             backend_batch_limit: 10_000,
             max_request_bytes: 1_572_864,

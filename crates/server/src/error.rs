@@ -18,6 +18,8 @@ pub enum Error {
     NoSpace,
     /// A CORRUPT alarm is active, or the database file is unreadable.
     Corrupt,
+    /// The request needs a damaged page of this member's database file. Another member can answer it.
+    Damaged,
     /// `ignore_value` or `ignore_lease` on a key that is not there, or an empty txn operation.
     KeyNotFound,
     LeaseNotFound,
@@ -102,6 +104,7 @@ impl fmt::Display for Error {
             Error::FutureRevision => "mvcc: required revision is a future revision",
             Error::NoSpace => "mvcc: database space exceeded",
             Error::Corrupt => "etcdserver: corrupt cluster",
+            Error::Damaged => "etcdserver: this member's database file is damaged",
             Error::KeyNotFound => "etcdserver: key not found",
             Error::LeaseNotFound => "lease not found",
             Error::LeaseExists => "lease already exists",

@@ -381,6 +381,7 @@ fn share(
         network,
         background,
         metrics,
+        file_health: watch::Sender::default(),
         stop: watch::Sender::new(None),
         loss_reported: Once::new(),
     });

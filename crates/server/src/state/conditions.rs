@@ -28,8 +28,11 @@ const SUBJECTS_MAX: usize = 16;
 /// of the metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConditionKind {
+    Repairing,
+    Damage,
     NoLeader,
     ReadOnly,
+    HashMismatch,
     LowDisk,
     Reserve,
     ClusterOfOne,
@@ -42,9 +45,12 @@ pub enum ConditionKind {
 }
 
 impl ConditionKind {
-    const ALL: [ConditionKind; 11] = [
+    const ALL: [ConditionKind; 14] = [
+        ConditionKind::Repairing,
+        ConditionKind::Damage,
         ConditionKind::NoLeader,
         ConditionKind::ReadOnly,
+        ConditionKind::HashMismatch,
         ConditionKind::LowDisk,
         ConditionKind::Reserve,
         ConditionKind::ClusterOfOne,

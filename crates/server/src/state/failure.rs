@@ -18,6 +18,8 @@ pub enum FailureKind {
     Log,
     /// The database file cannot be read or written.
     Database,
+    /// A write needs a damaged page of the database file. The next start finds the damage, and may repair it.
+    Damage,
     /// A committed entry cannot be applied.
     Apply,
     /// A snapshot from the leader cannot be installed.

@@ -3,6 +3,7 @@
 pub mod answers;
 pub mod clock;
 pub mod conditions;
+pub mod damage;
 pub mod environment;
 pub mod failure;
 pub mod file_hash;

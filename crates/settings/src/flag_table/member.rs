@@ -89,6 +89,12 @@ pub const FLAGS: &[Flag] = &[
         "'auto' keeps updates working at the quota and frees space by itself; 'etcd' behaves as etcd does.",
     ),
     Flag::new(
+        "auto-repair",
+        Section::Member,
+        |s| Slot::Bool(&mut s.auto_repair),
+        "Repair damaged or lost data without an operator. If false, damage is still found and never served.",
+    ),
+    Flag::new(
         "backend-bbolt-freelist-type",
         Section::Member,
         |s| Slot::Text(&mut s.backend_bbolt_freelist_type),

@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::network::Network;
 use crate::state::clock::Clock;
 use crate::state::conditions::Conditions;
+use crate::state::damage::FileHealth;
 use crate::state::failure::{Failure, FailureKind};
 use crate::state::lost_data::Origin;
 use crate::state::metrics::Metrics;
@@ -30,6 +31,7 @@ pub struct Local {
     pub background: Background,
     pub metrics: Metrics,
     pub conditions: Conditions,
+    pub file_health: watch::Sender<FileHealth>,
     /// `Some` once the member begins to stop.
     pub stop: watch::Sender<Option<StopReason>>,
     /// Completes when the member has stopped for lost data.

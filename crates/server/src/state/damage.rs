@@ -1,0 +1,29 @@
+//! What a running member knows about damage in its database file.
+//!
+//! A read that meets a bad page only raises a suspicion. The scrubber then reads the file again, and either
+//! corrects the page or confirms the damage. Confirmed damage starts a repair from the other members.
+
+use crate::state::shared::Local;
+
+/// The state of the database file. The texts say where the damage is, and name no key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum FileHealth {
+    #[default]
+    Sound,
+    Suspect(String),
+    Damaged(String),
+}
+
+impl Local {
+    /// Reports a page that failed its check. Does nothing if damage is already suspected or confirmed.
+    pub fn suspect_damage(&self, evidence: String) {
+        self.file_health.send_if_modified(|health| {
+            let is_new = *health == FileHealth::Sound;
+            if is_new {
+                tracing::error!(error = evidence, "found a damaged page in the database file");
+                *health = FileHealth::Suspect(evidence);
+            }
+            is_new
+        });
+    }
+}
