@@ -101,6 +101,9 @@ impl Services {
     /// Checks that this member can serve the call, and counts it. Compat: in the order of
     /// `v3rpc/interceptor.go`.
     fn admit(&self, call: &Call, on_learner: OnLearner, kind: &str) -> Result<LeaderRequirement, Status> {
+        if self.server.is_repairing() {
+            return Err(server::Error::Repairing.into());
+        }
         if self.server.cluster().version().is_none() {
             return Err(server::Error::NotCapable.into());
         }

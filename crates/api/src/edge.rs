@@ -30,6 +30,8 @@ pub struct Edge {
     pub(crate) config: ApiConfig,
     bound: Vec<Bound>,
     tls: Option<Arc<Handshakes>>,
+    /// Whether the client listeners are served before the member is ready.
+    serves_early: bool,
 }
 
 struct Bound {
@@ -101,7 +103,7 @@ impl Edge {
                 .map_err(|source| BindError::Listen { url: listener.url.clone(), source })?;
             bound.push(Bound { socket, serves: listener.serves, plain, tls });
         }
-        Ok(Edge { config, bound, tls })
+        Ok(Edge { config, bound, tls, serves_early: false })
     }
 
     /// Returns the bound addresses in the order of the listeners.
@@ -112,18 +114,20 @@ impl Edge {
             .collect()
     }
 
-    /// Serves metrics listeners at once, and the other listeners after `ready` resolves.
+    /// Serves metrics listeners at once, and the other listeners after `ready` resolves. A repairing member
+    /// serves all at once, for its probes and its status.
     ///
     /// When `shutdown` resolves, ends all streams and waits up to the request timeout for calls in flight.
     ///
     /// # Errors
     /// A listener cannot be used, or a metric is registered twice.
     pub async fn serve(
-        self,
+        mut self,
         server: Server,
         ready: impl Future<Output = ()>,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<()> {
+        self.serves_early = server.is_repairing();
         let registry = server.metrics().registry.clone();
         let metrics = GrpcMetrics::register(&registry, self.config.metrics).map_err(io::Error::other)?;
         let metrics = Arc::new(metrics);
@@ -168,7 +172,7 @@ impl Edge {
         // Every connection holds a sender, so the channel closes when the last connection ends.
         let (alive, mut all_gone) = mpsc::channel::<()>(1);
         let (at_once, when_ready): (Vec<_>, Vec<_>) =
-            self.bound.into_iter().partition(|bound| bound.serves == Serves::Metrics);
+            self.bound.into_iter().partition(|bound| self.serves_early || bound.serves == Serves::Metrics);
 
         let spawn = |bound: Bound| -> io::Result<()> {
             let security = match (&self.tls, bound.plain, bound.tls) {

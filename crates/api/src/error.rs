@@ -15,6 +15,9 @@ impl From<Error> for Status {
             Error::NoSpace => (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
             Error::Corrupt => (Code::DataLoss, "etcdserver: corrupt cluster"),
             Error::Damaged => (Code::Unavailable, "etcdserver: this member's database file is damaged"),
+            // Compat: Go's client retries even a write at another endpoint only after this text. Its clients so lose
+            // no request to a member that is repairing, just as they lose none to a member that is down.
+            Error::Repairing => (Code::Unavailable, "there is no connection available"),
             Error::KeyNotFound => (Code::InvalidArgument, "etcdserver: key not found"),
             Error::LeaseNotFound => (Code::NotFound, "etcdserver: requested lease not found"),
             Error::LeaseExists => (Code::FailedPrecondition, "etcdserver: lease already exists"),

@@ -83,7 +83,7 @@ const BY_TEXT: &[(&[&str], &str)] = &[
          --peer-key-file. A configuration file calls them cert-file and key-file, inside client-transport-security \
          or peer-transport-security; look above for ignored keys",
     ),
-    (&["invalid downgrade"], UPGRADE),
+    (&["invalid downgrade", "this release reads up to"], UPGRADE),
     (
         &["v2 http proxy"],
         "--data-dir belongs to a proxy of etcd 3.5 or older: choose another directory. etcd gateway and etcd \
@@ -126,14 +126,6 @@ fn known_help(error: &str, machine: Machine, id: Option<MemberId>) -> Option<Str
             replace_or_restore(replace)
         ));
     }
-    if has_any(&["there is no write-ahead log in"]) {
-        return Some(format!(
-            "delete nothing yet: check that --wal-dir is the same as before, and that its disk is mounted (findmnt). \
-             If the log is lost, {}. The database file may be newer than any backup, and can be restored with \
-             --skip-hash-check",
-            replace_or_restore(replace)
-        ));
-    }
     BY_TEXT.iter().find(|(parts, _)| has_any(parts)).map(|(_, help)| (*help).to_owned())
 }
 
@@ -150,37 +142,57 @@ pub fn replacement(config: &Config, id: Option<MemberId>) -> Repair {
 }
 
 pub fn for_boot(error: &BootError, config: &Config) -> Advice {
-    let replace = replacement(config, None);
-    let damaged =
-        || format!("if the data is damaged, keep a copy of it, and {}", replace_or_restore(&replace));
+    let damaged = || {
+        format!(
+            "run {}, which shows what is lost and asks before it changes anything",
+            config.recover_command()
+        )
+    };
     let (title, otherwise) = match error {
         BootError::AlreadyBootstrapped(id) => return Advice::new(START_FAILED, lost_data(config, Some(*id))),
         BootError::LostData { listed_as, .. } => {
             return Advice::new(LOST_DATA, lost_data(config, *listed_as));
         }
+        BootError::Unrepaired { error, member_id, obstacle } => {
+            return Advice::new(for_boot(error, config).title, obstacle.help(config, *member_id));
+        }
+        BootError::NoPeerAnswers(error) => {
+            let help = format!(
+                "check that --wal-dir is the same as before, and that its disk is mounted (findmnt). If the log is lost, \
+                 start the other members, and then this one, which repairs itself. If no majority can run again, stop all \
+                 members, and run {} --force-new-cluster on the one with the newest data",
+                config.recover_command()
+            );
+            return Advice::new(for_boot(error, config).title, help);
+        }
+        BootError::ForcedWithoutData => (
+            START_FAILED,
+            "remove the flag to let the repair continue. If the majority is lost, rebuild the cluster from another member or \
+             from a backup: etcdutl verify shows which member has the newest data"
+                .to_owned(),
+        ),
         BootError::Config(_) => (START_FAILED, CHECK_SETTINGS.to_owned()),
         BootError::Io { .. } => ("failed to start the member", CHECK_DISK.to_owned()),
         // Compat: these two titles are etcd's.
         BootError::Wal(
             wal::Error::Io { .. } | wal::Error::Locked { .. } | wal::Error::ForeignFile { .. },
         ) => ("failed to open WAL", CHECK_DISK.to_owned()),
+        BootError::File { .. } if !error.is_damage() => ("failed to open database", CHECK_DISK.to_owned()),
         BootError::File { .. } => ("failed to open database", damaged()),
-        BootError::Wal(wal::Error::Corrupt { damage: wal::Damage::Hole(evidence), .. })
-            if *evidence != wal::Evidence::LaterSegment =>
-        {
-            (
-                "the write-ahead log is damaged",
-                format!(
-                    "{}. If this is the only member, its own data may be newer than any backup. To keep that and lose the \
-                 writes after the damage, {}",
-                    damaged(),
-                    Repair::ForceNewCluster
-                ),
-            )
-        }
         BootError::Wal(_) => ("the write-ahead log is damaged", damaged()),
+        BootError::Data(text) if text.contains("there is no write-ahead log in") => (
+            "the data directory cannot be used",
+            format!(
+                "delete nothing yet: check that --wal-dir is the same as before, and that its disk is mounted (findmnt). \
+                 If the log is lost, {}",
+                damaged()
+            ),
+        ),
         BootError::Data(_) => ("the data directory cannot be used", damaged()),
-        BootError::Corrupt(_) => ("the initial corruption check failed", damaged()),
+        BootError::Corrupt(_) => (
+            "the initial corruption check failed",
+            format!("if the data is damaged, keep a copy of it, and {}", replace_or_restore(&replacement(config, None))),
+        ),
     };
     Advice::new(title, known_help(&error.to_string(), config.machine(), None).unwrap_or(otherwise))
 }
@@ -203,6 +215,21 @@ pub fn for_failure(failure: &Failure, config: &Config, id: MemberId) -> Advice {
                 replace_or_restore(&replace)
             ),
         ),
+        FailureKind::AheadOfCluster => (
+            "this member has data that the leader lacks",
+            format!(
+                "the other members were probably restored from an older backup, and a repair would discard newer writes. \
+                 Keep a copy of {files}; etcdutl recover can read it. To accept the others' data, move {files} away, and \
+                 start again",
+                files = config.machine().files
+            ),
+        ),
+        FailureKind::Damage => (
+            "the database file is damaged",
+            "check the disk and the memory (dmesg), and start again: the start finds the damage, and repairs it or names \
+             the next step"
+                .to_owned(),
+        ),
         FailureKind::DirectoryGone => (
             "the data directory is gone",
             format!(
@@ -212,7 +239,7 @@ pub fn for_failure(failure: &Failure, config: &Config, id: MemberId) -> Advice {
             ),
         ),
         FailureKind::Log => ("failed to write the write-ahead log", CHECK_DISK.to_owned()),
-        FailureKind::Database | FailureKind::Damage => {
+        FailureKind::Database => {
             ("failed to use the database file", if_it_recurs("check the disk with dmesg, and start again"))
         }
         FailureKind::Apply => (

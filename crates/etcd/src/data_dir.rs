@@ -98,10 +98,14 @@ pub fn warn_of_permissions(settings: &Settings) {
     }
 }
 
-/// Returns whether a WAL exists to restart from; if so, the bootstrap flags are ignored. A WAL left
+/// Returns whether a WAL or a repair exists to restart from; if so, the bootstrap flags are ignored. A WAL left
 /// incomplete by a power cut during the first start counts as absent.
 pub fn member_data(settings: &Settings) -> MemberData {
-    match wal::probe(&RealDisk, &settings.wal_dir_or_default()) {
+    let wal_dir = settings.wal_dir_or_default();
+    if server::is_marked_for_repair(&RealDisk, &wal_dir).unwrap_or(false) {
+        return MemberData::Present;
+    }
+    match wal::probe(&RealDisk, &wal_dir) {
         Ok(Presence::Absent | Presence::Unborn) => MemberData::Absent,
         // An unreadable WAL is reported later, when the member opens it.
         Ok(Presence::Present) | Err(_) => MemberData::Present,

@@ -21,6 +21,7 @@ mod invocation;
 mod logging;
 mod member_config;
 mod notify;
+mod restart;
 mod signals;
 mod start;
 mod tcp_gateway;

@@ -26,14 +26,15 @@ pub enum MemberData {
 
 /// Builds the member's configuration. `settings.data_dir` must be set.
 pub fn build(settings: &Settings, data: MemberData) -> Result<Config, String> {
-    let cluster = match data {
-        MemberData::Present => Vec::new(),
-        MemberData::Absent => url::parse_named(&settings.initial_cluster, &settings.name)
-            .map_err(|why| format!("error setting up initial cluster: {why}"))?
-            .into_iter()
-            .map(|(name, url)| (name, url.to_string()))
-            .collect(),
+    let named = match (url::parse_named(&settings.initial_cluster, &settings.name), data) {
+        (Ok(named), _) => named,
+        // A restart needs the list only to find its peers after damage.
+        (Err(_), MemberData::Present) => Vec::new(),
+        (Err(why), MemberData::Absent) => return Err(format!("error setting up initial cluster: {why}")),
     };
+    let cluster: Vec<(String, String)> =
+        named.into_iter().map(|(name, url)| (name, url.to_string())).collect();
+    let names: BTreeSet<String> = cluster.iter().map(|(name, _)| name.clone()).collect();
     let auto_compaction = match retention::read(settings)? {
         Retention::Off => AutoCompaction::Off,
         Retention::Period(period) => AutoCompaction::Periodic(period),
@@ -46,7 +47,7 @@ pub fn build(settings: &Settings, data: MemberData) -> Result<Config, String> {
         initial_advertise_peer_urls: url::texts(&settings.initial_advertise_peer_urls),
         advertise_client_urls: url::texts(&settings.advertise_client_urls),
         initial_cluster: cluster,
-        named_members: named_members(settings),
+        named_members: names.into_iter().collect(),
         initial_cluster_token: settings.initial_cluster_token.clone(),
         initial_cluster_state: match settings.initial_cluster_state.as_str() {
             "existing" => ClusterState::Existing,
@@ -110,13 +111,6 @@ fn token_kind(settings: &Settings) -> Result<TokenKind, String> {
     })
 }
 
-/// Returns the distinct names in `--initial-cluster`. A restart accepts a malformed value, which has none.
-fn named_members(settings: &Settings) -> Vec<String> {
-    let members = url::parse_named(&settings.initial_cluster, &settings.name).unwrap_or_default();
-    let names: BTreeSet<String> = members.into_iter().map(|(name, _)| name).collect();
-    names.into_iter().collect()
-}
-
 fn or_default(value: u64, default: u64) -> u64 {
     if value == 0 { default } else { value }
 }
@@ -171,16 +165,16 @@ mod tests {
     }
 
     #[test]
-    fn the_cluster_is_read_only_while_there_is_no_data() {
+    fn the_cluster_keeps_its_order() {
         let settings = settings("a=http://h:1,b=http://i:1,a=http://h:2");
         let pairs = build(&settings, MemberData::Absent).expect("valid").initial_cluster;
         let names: Vec<&str> = pairs.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(names, ["a", "b", "a"]);
-        assert!(build(&settings, MemberData::Present).expect("valid").initial_cluster.is_empty());
     }
 
     #[test]
-    fn a_broken_cluster_text_is_refused() {
+    fn a_broken_cluster_text_is_refused_only_without_data() {
+        assert!(build(&settings("a"), MemberData::Present).expect("valid").initial_cluster.is_empty());
         let error = build(&settings("a"), MemberData::Absent).expect_err("no URL");
         assert_eq!(
             error,

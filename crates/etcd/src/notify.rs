@@ -1,15 +1,38 @@
-//! Notifies systemd that the member is ready, with one datagram to `NOTIFY_SOCKET`.
+//! Notifies systemd that the member is ready, or still repairing, with datagrams to `NOTIFY_SOCKET`.
 
 use std::ffi::OsStr;
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Duration;
 
 use golang::system_error;
+use server::Server;
 
 use crate::log;
 use crate::logging::Level;
+
+const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
+/// Each notice lets the start take this much longer. The last one must cover the member's announcement, too.
+const REPAIR_EXTENSION: Duration = Duration::from_secs(90);
+
+/// Extends systemd's time limit for the start while the member is repairing, and shows the progress in `systemctl status`.
+pub async fn while_repairing(server: Server) {
+    let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|_| server.is_repairing()) else { return };
+    while server.is_repairing() {
+        let status = server.current_conditions().first().map(ToString::to_string).unwrap_or_default();
+        let message = format!(
+            "EXTEND_TIMEOUT_USEC={}\nSTATUS={}",
+            REPAIR_EXTENSION.as_micros(),
+            status.replace('\n', " ")
+        );
+        // `ready` reports a socket that does not work.
+        send(Some(&socket), message.as_bytes()).ok();
+        tokio::time::sleep(REPAIR_INTERVAL).await;
+    }
+    send(Some(&socket), b"STATUS=").ok();
+}
 
 pub fn ready() {
     log!(Level::Info, "notifying init daemon");

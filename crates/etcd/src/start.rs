@@ -9,7 +9,7 @@ use api::{BindError, Edge};
 use disk::{Disk, RealDisk};
 use golang::system_error;
 use peer::PeerNetwork;
-use server::{BootError, Config, Environment, Member, Metrics, Repair, Server, StopReason};
+use server::{BootError, Config, Environment, FailureKind, Member, Metrics, Repair, Server, StopReason};
 use settings::Settings;
 use settings::feature_gates::{GATES, Stage};
 use tokio::runtime::Handle;
@@ -26,7 +26,7 @@ use crate::member_config::{self, MemberData};
 use crate::signals::{self, ImmediateExit, ShutdownSignal, ShutdownSignals};
 use crate::unsynced_disk::UnsyncedDisk;
 use crate::url::{Url, texts};
-use crate::{advice, banner, certificates, data_dir_watch, default_host, discovery, notify};
+use crate::{advice, banner, certificates, data_dir_watch, default_host, discovery, notify, restart};
 
 /// The limit of the thread pool that reads large ranges. Its threads never exit, and the first is created at
 /// start-up. So a range request cannot crash the member when the system refuses new threads.
@@ -92,7 +92,10 @@ async fn run_member(mut settings: Settings, immediate_exit: ImmediateExit) -> En
     let member = start(config, peers.clone(), metrics).await;
     let server = member.server.clone();
     logging::consult(server.conditions());
-    tokio::spawn(data_dir_watch::watch(server.clone()));
+    if !server.is_hollow() {
+        tokio::spawn(data_dir_watch::watch(server.clone()));
+    }
+    tokio::spawn(notify::while_repairing(server.clone()));
     export_build_metrics(settings, server.metrics());
 
     let (stop, stopping) = watch::channel(false);
@@ -115,7 +118,7 @@ async fn run_member(mut settings: Settings, immediate_exit: ImmediateExit) -> En
     }
     // Do not announce readiness if the member has failed in the meantime.
     let reason = server.stopping().borrow().clone();
-    if let Some(StopReason::Failed(_)) = reason {
+    if let Some(StopReason::Failed(_) | StopReason::Restart) = reason {
         return on_stop(&server, reason);
     }
     let mut shutdown_signals = match ShutdownSignals::listen() {
@@ -259,10 +262,14 @@ fn ended_early(served: Result<io::Result<()>, JoinError>) -> ! {
     logging::fatal_error("listener failed", "the client listeners have ended", advice::REPORT_BUG)
 }
 
-/// Handles a stop that no signal caused. Exits if the member failed.
+/// Handles a stop that no signal caused. Exits if the member failed, and restarts for a repair.
 fn on_stop(server: &Server, reason: Option<StopReason>) -> End {
     match reason {
+        Some(StopReason::Restart) => restart::now(),
         Some(StopReason::Failed(failure)) => {
+            if failure.kind == FailureKind::Damage && server.config().auto_repair {
+                restart::for_damage();
+            }
             let advice = advice::for_failure(&failure, server.config(), server.member_id());
             logging::fatal(advice, &[("error", failure.error.into())])
         }

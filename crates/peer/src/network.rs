@@ -11,7 +11,9 @@ use membership::{ClusterId, Member, MemberId};
 use parking_lot::Mutex;
 use prometheus::Registry;
 use raft::Message;
-use server::{Activity, Asked, HashKvAnswer, Network, RemoteCluster, RemoteVersion, Server, SnapshotReader};
+use server::{
+    Activity, Asked, Fitness, HashKvAnswer, Network, RemoteCluster, RemoteVersion, Server, SnapshotReader,
+};
 use tokio::runtime::Builder;
 use tokio::sync::watch;
 
@@ -180,6 +182,10 @@ impl Network for PeerNetwork {
 
     fn ask_activity(&self, url: &str, limit: Duration) -> Asked<Activity> {
         self.spawn_request(limit, requests::activity(self.local.clone(), url.to_owned()))
+    }
+
+    fn ask_fitness(&self, url: &str, limit: Duration) -> Asked<Fitness> {
+        self.spawn_request(limit, requests::fitness(self.local.clone(), url.to_owned()))
     }
 
     fn ask_promote(

@@ -12,7 +12,7 @@ use prost::Message;
 use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest};
 use proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use serde::Deserialize;
-use server::{Activity, AskError, HashKvAnswer, RemoteCluster, RemoteVersion};
+use server::{Activity, AskError, Fitness, HashKvAnswer, RemoteCluster, RemoteVersion};
 
 use crate::body::Body;
 use crate::hash_kv::{HashKvJson, HashKvRequestJson};
@@ -103,6 +103,11 @@ pub async fn version(local: Arc<Local>, url: String) -> Result<RemoteVersion, As
     let server = versions.etcdserver.parse().map_err(|error| AskError::Malformed(format!("{error}")))?;
     // "not_decided" becomes `None`.
     Ok(RemoteVersion { server, cluster: versions.etcdcluster.parse().ok() })
+}
+
+pub async fn fitness(local: Arc<Local>, url: String) -> Result<Fitness, AskError> {
+    let body = get(&local, &url, "/kelson/fitness").await?;
+    Fitness::parse(body.trim_ascii()).ok_or_else(|| AskError::Malformed("unknown fitness".to_owned()))
 }
 
 pub async fn yes_or_no(local: Arc<Local>, url: String, path: &'static str) -> Result<bool, AskError> {

@@ -75,6 +75,7 @@ pub async fn respond(
         "/downgrade/enabled" => downgrade_enabled(local, &request).await,
         "/kelson/low-disk" => plain_text(&request, local.server().is_low_on_disk()),
         "/kelson/activity" => plain_text(&request, local.server().activity().name()),
+        "/kelson/fitness" => plain_text(&request, local.server().fitness().name()),
         "/version" => version(local, &request),
         path if path.starts_with("/raft/stream/") => open_stream(local, peers, &request, takeover).await,
         path if path.starts_with("/members/promote/") => promote(local, &request).await,
@@ -116,7 +117,9 @@ fn admit(local: &Arc<Local>, peers: &Peers, headers: &HeaderMap) -> Result<(), B
     {
         let is_known = peers.known(from).is_some();
         if !is_known {
-            peers.add_remote(from, peer_urls(headers));
+            let urls = peer_urls(headers);
+            local.server().note_caller(from, &urls);
+            peers.add_remote(from, urls);
             examine_if_stranger(local, peers, from);
         }
     }
@@ -306,7 +309,7 @@ fn members(local: &Local, request: &Request<Incoming>) -> Response<Body> {
     if request.method() != Method::GET {
         return method_not_allowed("GET");
     }
-    let mut response = member_list(local.server().cluster().members());
+    let mut response = member_list(&local.server().members_for_peers());
     add_cluster_id(local, &mut response);
     response
 }

@@ -35,3 +35,14 @@ pub struct SoftState {
     pub leader: Option<NodeId>,
     pub role: Role,
 }
+
+/// How far a member takes part in raft. To the others, a member that does not vote only seems to lose messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Standing {
+    #[default]
+    Voting,
+    /// The member follows a leader and acknowledges entries, but neither votes nor campaigns.
+    Abstaining,
+    /// The member ignores all messages and ticks, as if it were paused.
+    Silent,
+}

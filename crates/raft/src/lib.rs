@@ -27,6 +27,7 @@
 //! - An entry's size is that of our encoding. Go adds two bytes for each field that is set but empty, so it
 //!   may reach a limit one entry earlier.
 //! - [`Persist::must_sync`] is also true for a snapshot.
+//! - A member that has lost data can rejoin under its id: see [`Standing`] and [`Inquiry`].
 
 mod changer;
 pub mod codec;
@@ -38,6 +39,7 @@ mod entry;
 mod error;
 mod hard_state;
 mod inflights;
+mod inquiry;
 mod log;
 mod memory_storage;
 mod message;
@@ -59,8 +61,9 @@ pub use conf_state::ConfState;
 pub use config::{Config, ReadOnlyOption};
 pub use entry::{Entry, EntryKind};
 pub use error::{ConfChangeError, ConfigError, StartError, StepError};
-pub use hard_state::{HardState, Role, SoftState};
+pub use hard_state::{HardState, Role, SoftState, Standing};
 pub use inflights::Inflights;
+pub use inquiry::{Answer, Inquiry};
 pub use memory_storage::MemoryStorage;
 pub use message::{Message, MessageType};
 pub use position::{EntryId, Index, NodeId, Term};

@@ -10,7 +10,7 @@ use crate::config::Config;
 use crate::consensus::Raft;
 use crate::entry::{Entry, encoded_bytes_of, payload_bytes_of};
 use crate::error::{ConfChangeError, Malformed, StartError, StepError};
-use crate::hard_state::{HardState, Role, SoftState};
+use crate::hard_state::{HardState, Role, SoftState, Standing};
 use crate::message::{Message, MessageType};
 use crate::position::{Index, NodeId, Term};
 use crate::progress::Progress;
@@ -75,6 +75,19 @@ impl<S: Storage> RawNode<S> {
         &mut self.raft.log.storage
     }
 
+    pub fn standing(&self) -> Standing {
+        self.raft.standing
+    }
+
+    /// Sets how far this member takes part. Panics if a member that is not a follower stops voting.
+    pub fn set_standing(&mut self, standing: Standing) {
+        assert!(
+            standing == Standing::Voting || self.raft.soft_state().role == Role::Follower,
+            "only a follower stops voting"
+        );
+        self.raft.standing = standing;
+    }
+
     /// Advances the logical clock by one tick.
     pub fn tick(&mut self) {
         self.raft.tick();
@@ -122,6 +135,9 @@ impl<S: Storage> RawNode<S> {
     /// Handles a message from a peer. The member can continue after an error, unless [`StepError::is_fatal`]
     /// is true.
     pub fn step(&mut self, message: Message) -> Result<(), StepError> {
+        if self.raft.standing == Standing::Silent {
+            return Ok(());
+        }
         self.check_message(&message)?;
         self.raft.step(message)
     }

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use auth::SIMPLE_TOKEN_TTL;
 use auth::password::Cost;
-use membership::Machine;
+use golang::resolve::are_same_urls;
+use membership::{Machine, Member};
 
+use crate::network::RemoteCluster;
 use crate::state::tokens::TokenKind;
 
 /// Settings of one member. A field that etcd has too keeps etcd's meaning and default; see `docs/compat.md`
@@ -23,7 +25,7 @@ pub struct Config {
     pub advertise_client_urls: Vec<String>,
     /// `(name, peer URL)` pairs of the cluster that is being formed, in the order given.
     pub initial_cluster: Vec<(String, String)>,
-    /// The names in `--initial-cluster`. Unlike `initial_cluster`, this list is also filled at a restart.
+    /// The distinct names in `--initial-cluster`.
     pub named_members: Vec<String>,
     pub initial_cluster_token: String,
     pub initial_cluster_state: ClusterState,
@@ -117,6 +119,27 @@ impl Config {
             files += &format!(" and the files in {}", wal_dir.display());
         }
         Machine { name: self.name.clone(), peer_urls: self.initial_advertise_peer_urls.join(","), files }
+    }
+
+    /// Returns the member that has this member's peer URLs. Resolves names only if no member has them as written.
+    pub(crate) fn find_own<'m>(&self, members: &'m [Member]) -> Option<&'m Member> {
+        let own = &self.initial_advertise_peer_urls;
+        let as_written = members.iter().find(|member| member.peer_urls.iter().any(|url| own.contains(url)));
+        as_written.or_else(|| members.iter().find(|member| are_same_urls(&member.peer_urls, own)))
+    }
+
+    /// Returns an answer that lists this member's URLs as a started member, and that member. Returns `None` if another
+    /// answer expects a new member there: the first answer then comes from a peer that has not applied the replacement.
+    pub(crate) fn find_remembered<'a>(
+        &self,
+        answers: &'a [RemoteCluster],
+    ) -> Option<(&'a RemoteCluster, &'a Member)> {
+        let listings = || answers.iter().filter_map(|answer| Some((answer, self.find_own(&answer.members)?)));
+        let (answer, started) = listings().find(|(_, member)| !member.attributes.client_urls.is_empty())?;
+        let is_replaced = listings().any(|(other, member)| {
+            other.cluster_id == answer.cluster_id && member.id != started.id && !member.is_started()
+        });
+        (!is_replaced).then_some((answer, started))
     }
 
     /// Returns etcd's defaults for a single-member cluster.

@@ -20,6 +20,8 @@ pub enum Error {
     Corrupt,
     /// The request needs a damaged page of this member's database file. Another member can answer it.
     Damaged,
+    /// This member is being repaired. It has not begun the request, so a retry at another member is safe.
+    Repairing,
     /// `ignore_value` or `ignore_lease` on a key that is not there, or an empty txn operation.
     KeyNotFound,
     LeaseNotFound,
@@ -105,6 +107,7 @@ impl fmt::Display for Error {
             Error::NoSpace => "mvcc: database space exceeded",
             Error::Corrupt => "etcdserver: corrupt cluster",
             Error::Damaged => "etcdserver: this member's database file is damaged",
+            Error::Repairing => "etcdserver: this member is repairing its data",
             Error::KeyNotFound => "etcdserver: key not found",
             Error::LeaseNotFound => "lease not found",
             Error::LeaseExists => "lease already exists",

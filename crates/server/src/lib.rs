@@ -47,6 +47,7 @@ pub use state::metrics::Metrics;
 pub use state::pins::{FilePin, FilePins};
 pub use state::process_metrics::ProcessMetrics;
 pub use state::progress::{FileProgress, RaftProgress};
+pub use state::repair::{Fitness, Obstacle, is_marked as is_marked_for_repair};
 pub use state::shared::StopReason;
 pub use state::size::size;
 pub use state::snapshot_reader::SnapshotReader;

@@ -17,6 +17,7 @@ use raft::Message;
 use space::Activity;
 
 use crate::state::answers::HashKvAnswer;
+use crate::state::repair::Fitness;
 use crate::state::snapshot_reader::SnapshotReader;
 
 /// The pending response to a request to another member.
@@ -63,6 +64,9 @@ pub trait Network: Send + Sync + 'static {
 
     /// Asks which maintenance the member runs or waits to run: `GET /kelson/activity`. Go's etcd answers with an error.
     fn ask_activity(&self, url: &str, limit: Duration) -> Asked<Activity>;
+
+    /// Asks whether the member is damaged or repairing: `GET /kelson/fitness`. Go's etcd answers with status 404.
+    fn ask_fitness(&self, url: &str, limit: Duration) -> Asked<Fitness>;
 
     /// Asks the leader to promote a learner, authorised by the client's `token`. Returns the new member list.
     /// Source: `POST /members/promote/<id>`.
@@ -181,6 +185,10 @@ impl Network for NoNetwork {
     }
 
     fn ask_activity(&self, _: &str, _: Duration) -> Asked<Activity> {
+        no_network()
+    }
+
+    fn ask_fitness(&self, _: &str, _: Duration) -> Asked<Fitness> {
         no_network()
     }
 

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use disk::{Disk, parent_of};
 
 use crate::error::{Context, Error};
-use crate::name::segments;
+use crate::name::{DAMAGED_DIR, REPAIR_MARKER, segments};
 
-/// Names that do not prevent a new log: the directory at the root of an ext4 file system, and the file with which
-/// a starting member tests for write access.
-const IGNORED: [&str; 2] = ["lost+found", ".touch"];
+/// Names that do not prevent a new log: the directory at the root of an ext4 file system, the file with which a starting
+/// member tests for write access, and the directories of a repair.
+const IGNORED: [&str; 4] = ["lost+found", ".touch", REPAIR_MARKER, DAMAGED_DIR];
 
 /// Checks that a new log may be created in `dir`: the directory is absent, or holds no segment and no foreign file.
 ///

@@ -39,12 +39,12 @@ mod wal;
 
 pub use directory::check_vacant;
 pub use error::{Damage, Error, Evidence};
-pub use name::SegmentName;
+pub use name::{DAMAGED_DIR, REPAIR_MARKER, SegmentName};
 pub use open::{Recovered, Recovery, Repair};
 pub use prepare::{Preparation, Reserving};
 pub use probe::{Presence, discard_unborn, probe, sync_and_drop_cache};
 pub use purge::purge;
-pub use read::{ReadLog, read, valid_snapshots};
+pub use read::{ReadLog, find_metadata, read, valid_snapshots};
 pub use record::SnapshotRecord;
 pub use remainder::LaterRecords;
 pub use wal::{Options, Wal};

@@ -8,6 +8,12 @@ use raft::Index;
 
 use crate::error::{Context, Error};
 
+/// The name of a directory that marks a repair. It is not part of the log, but etcd takes it for a segment, and exits.
+pub const REPAIR_MARKER: &str = "ffffffffffffffff-ffffffffffffffff.wal";
+
+/// The name of the directory for a repair's old files, if they cannot leave their file system.
+pub const DAMAGED_DIR: &str = "damaged";
+
 /// `<sequence %016x>-<first index %016x>.wal`. Sequences start at 0 and have no gaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SegmentName {
@@ -42,8 +48,9 @@ fn hex16(digits: &str) -> Option<u64> {
 
 /// Returns the directory's segments, oldest first, ignoring other files.
 pub(crate) fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error> {
-    let mut found: Vec<SegmentName> =
-        disk.list(dir).context("list", dir)?.iter().filter_map(|name| SegmentName::parse(name)).collect();
+    let names = disk.list(dir).context("list", dir)?;
+    let names = names.iter().filter(|name| name.as_os_str() != REPAIR_MARKER);
+    let mut found: Vec<SegmentName> = names.filter_map(|name| SegmentName::parse(name)).collect();
     found.sort_unstable();
     Ok(found)
 }

@@ -65,6 +65,24 @@ pub fn valid_snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotRecord
     Ok(snapshots)
 }
 
+/// Returns the metadata of the newest segment whose header is intact, even if the log is damaged elsewhere.
+pub fn find_metadata(disk: &dyn Disk, dir: &Path) -> Option<Bytes> {
+    segments(disk, dir).ok()?.into_iter().rev().find_map(|name| {
+        let mut found = None;
+        let files = open_to_read(disk, dir, vec![name]).ok()?;
+        // The error ends the reading after the header.
+        for_each_record(dir, &files, |_, _, kind, data| match kind {
+            RecordKind::Crc => Ok(()),
+            _ => {
+                found = (kind == RecordKind::Metadata).then_some(data);
+                Err(Error::Failed)
+            }
+        })
+        .ok();
+        found
+    })
+}
+
 pub(crate) type OpenSegment = (SegmentName, Arc<dyn File>);
 
 pub(crate) fn open_to_read(

@@ -14,8 +14,8 @@ use prost::Message as _;
 use proto::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use raft::Message;
 use server::{
-    Activity, AskError, Asked, Error, HashKvAnswer, LeaseKeys, Network, RemoteCluster, RemoteVersion, Server,
-    SnapshotReader,
+    Activity, AskError, Asked, Error, Fitness, HashKvAnswer, LeaseKeys, Network, RemoteCluster,
+    RemoteVersion, Server, SnapshotReader,
 };
 
 /// The age reported for every connection. It is high enough that membership changes need not wait.
@@ -101,7 +101,7 @@ impl<L: Link> Network for MemoryNetwork<L> {
     fn ask_members(&self, url: &str, _: Duration) -> Asked<RemoteCluster> {
         let answer = self.connect(url).map(|server| RemoteCluster {
             cluster_id: server.cluster_id(),
-            members: server.cluster().members().cloned().collect(),
+            members: server.members_for_peers(),
         });
         Box::pin(ready(answer))
     }
@@ -127,6 +127,10 @@ impl<L: Link> Network for MemoryNetwork<L> {
 
     fn ask_activity(&self, url: &str, _: Duration) -> Asked<Activity> {
         Box::pin(ready(self.connect(url).map(|server| server.activity())))
+    }
+
+    fn ask_fitness(&self, url: &str, _: Duration) -> Asked<Fitness> {
+        Box::pin(ready(self.connect(url).map(|server| server.fitness())))
     }
 
     fn ask_promote(&self, url: &str, id: MemberId, _: Option<&[u8]>, _: Duration) -> Asked<Vec<Member>> {

@@ -43,12 +43,18 @@ pub(super) fn register(services: &Services, router: &mut Router) {
 
 impl Services {
     async fn status(&self, call: Call, request: StatusRequest) -> Result<Message, Status> {
-        self.admit_unary(&call, OnLearner::Served)?;
-        let server = self.server_for_user(&call).await?;
+        let is_repairing = self.server.is_repairing();
+        if !is_repairing {
+            self.admit_unary(&call, OnLearner::Served)?;
+        }
+        // A repairing member may not know the users. Its status tells no more than its metrics.
+        let server = if is_repairing { self.server.clone() } else { self.server_for_user(&call).await? };
         let (raft, file, cluster) = (server.raft(), server.file(), server.cluster());
         let leader = raft.leader();
         let mut errors = Vec::new();
-        if leader.is_none() {
+        if is_repairing {
+            errors.push(Error::Repairing.to_string());
+        } else if leader.is_none() {
             errors.push(Error::NoLeader.to_string());
         }
         for alarm in server.alarms() {

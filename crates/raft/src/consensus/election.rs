@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::Raft;
 use crate::codec::CAMPAIGN_TRANSFER;
-use crate::hard_state::Role;
+use crate::hard_state::{Role, Standing};
 use crate::message::{Message, MessageType};
 use crate::position::{EntryId, NodeId, Term};
 use crate::quorum::VoteResult;
@@ -212,7 +212,9 @@ impl<S: Storage> Raft<S> {
     pub(super) fn grants(&self, message: &Message) -> bool {
         let is_pre_vote = message.kind == MessageType::PreVote;
         let last = EntryId { term: message.log_term, index: message.index };
-        self.may_vote_for(message.from, message.term, is_pre_vote) && self.log.is_up_to_date(last)
+        self.standing == Standing::Voting
+            && self.may_vote_for(message.from, message.term, is_pre_vote)
+            && self.log.is_up_to_date(last)
     }
 
     /// Returns true for a repeated vote, if this term has neither a vote nor a leader yet, or for a pre-vote

@@ -17,7 +17,7 @@ mod tests;
 use crate::changer::Changer;
 use crate::config::Config;
 use crate::error::{Malformed, StartError, StepError};
-use crate::hard_state::{HardState, Role, SoftState};
+use crate::hard_state::{HardState, Role, SoftState, Standing};
 use crate::log::Log;
 use crate::message::{Message, MessageType};
 use crate::position::{Index, NodeId, Term};
@@ -34,6 +34,7 @@ pub(crate) struct Raft<S> {
     pub log: Log<S>,
     pub tracker: Tracker,
     role: Role,
+    pub standing: Standing,
     leader: Option<NodeId>,
 
     /// Messages that may be sent at once, because they depend on no pending write.
@@ -90,6 +91,7 @@ impl<S: Storage> Raft<S> {
             log,
             tracker,
             role: Role::Follower,
+            standing: Standing::Voting,
             leader: None,
             messages: Vec::new(),
             after_persist: Vec::new(),
@@ -146,6 +148,9 @@ impl<S: Storage> Raft<S> {
     }
 
     pub fn tick(&mut self) {
+        if self.standing == Standing::Silent {
+            return;
+        }
         match self.role {
             Role::Follower | Role::PreCandidate | Role::Candidate => self.tick_election(),
             Role::Leader => self.tick_leader(),
@@ -276,9 +281,10 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Returns true if this member may become leader: it is a voter and is not installing a snapshot.
+    /// Returns true if this member may become leader: it is a voter, votes, and is not installing a snapshot.
     fn is_promotable(&self) -> bool {
-        self.tracker.progress.get(&self.id).is_some_and(|progress| !progress.is_learner)
+        self.standing == Standing::Voting
+            && self.tracker.progress.get(&self.id).is_some_and(|progress| !progress.is_learner)
             && !self.log.has_snapshot_to_install()
     }
 

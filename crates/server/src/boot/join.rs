@@ -15,9 +15,6 @@ use crate::network::{AskError, RemoteCluster, RemoteVersion};
 /// How long the running members have to answer. Source: etcd `server/etcdserver/cluster_util.go`.
 const ASK_LIMIT: Duration = Duration::from_secs(10);
 
-/// How long each member has to answer when it is asked because the first member list did not match `--initial-cluster`.
-const SECOND_ASK_LIMIT: Duration = Duration::from_secs(2);
-
 /// The oldest cluster version that this release can join.
 const CLUSTER_VERSION_MIN: Version = Version::new(3, 0);
 
@@ -30,13 +27,18 @@ impl Dir<'_> {
             .map_err(|error| BootError::Config(error.to_string()))?;
         let others = named.iter().filter(|member| member.id != me);
         let urls: Vec<&String> = others.flat_map(|member| &member.peer_urls).collect();
-        let remote = self.ask_cluster(&urls, ASK_LIMIT).map_err(|error| {
-            BootError::Config(format!(
-                "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs ({error})"
-            ))
-        })?;
-        let other_answers = urls.iter().filter_map(|url| self.ask_cluster(&[url], SECOND_ASK_LIMIT).ok());
-        let remote = choose_answer(&config.name, &named, remote, other_answers);
+        let mut answers = self.ask_each(&urls);
+        if answers.is_empty() {
+            answers.push(self.ask_cluster(&urls, ASK_LIMIT).map_err(|error| {
+                BootError::Config(format!(
+                    "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs ({error})"
+                ))
+            })?);
+        }
+        if let Some(booted) = self.repair_if_remembered(&answers)? {
+            return Ok(booted);
+        }
+        let remote = choose_answer(&config.name, &named, answers.remove(0), answers.into_iter());
         let me = own_id(&config.name, &named, &remote).map_err(|error| {
             BootError::Config(format!("error validating peerURLs {}: {error}", describe(&remote)))
         })?;
@@ -60,11 +62,7 @@ impl Dir<'_> {
     }
 
     /// Fetches the member list from the first of `urls` that returns one.
-    pub(super) fn ask_cluster(
-        &self,
-        urls: &[&String],
-        limit: Duration,
-    ) -> std::result::Result<RemoteCluster, AskError> {
+    fn ask_cluster(&self, urls: &[&String], limit: Duration) -> std::result::Result<RemoteCluster, AskError> {
         let mut last = AskError::Unreachable("no other member is named".to_owned());
         for url in urls {
             match self.runtime.block_on(self.network.ask_members(url, limit)) {

@@ -13,9 +13,9 @@ use membership::{Member, MemberId};
 use raft::Index;
 use wal::SnapshotRecord;
 
-use super::new_cluster::ASK_LIMIT;
 use super::restart::RESTORED;
 use super::{BootError, Dir, Result, io};
+use crate::network::RemoteCluster;
 use crate::state::lost_data::{Mark, Origin};
 
 impl Dir<'_> {
@@ -39,16 +39,15 @@ impl Dir<'_> {
         self.remove_if_present(&self.reset_path())
     }
 
-    /// Removes the mark of a member without a log, if its cluster is being founded anew: some of `peer_urls` answer,
-    /// and all of those list `me` as not started.
-    pub(super) fn unmark_if_founded_anew(&self, me: MemberId, peer_urls: &[&String]) -> Result<()> {
+    /// Removes the mark of a member without a log, if its cluster is being founded anew: some peers have given
+    /// `answers`, and all of those list `me` as not started.
+    pub(super) fn unmark_if_founded_anew(&self, me: MemberId, answers: &[RemoteCluster]) -> Result<()> {
         let mark = Mark::read(self.disk.as_ref(), self.config).ok().flatten();
         if mark.is_none_or(|mark| mark.had_log) {
             return Ok(());
         }
-        let answers = peer_urls.iter().filter_map(|url| self.ask_cluster(&[url], ASK_LIMIT).ok());
         let is_new = |member: &Member| member.id == me && member.attributes.client_urls.is_empty();
-        let verdicts: Vec<bool> = answers.map(|cluster| cluster.members.iter().any(is_new)).collect();
+        let verdicts: Vec<bool> = answers.iter().map(|cluster| cluster.members.iter().any(is_new)).collect();
         self.check_mark(|mark| mark.member != me || (!verdicts.is_empty() && !verdicts.contains(&false)))
     }
 
@@ -105,12 +104,11 @@ impl Dir<'_> {
         }
     }
 
-    fn remove_if_present(&self, path: &Path) -> Result<()> {
+    pub(super) fn remove_if_present(&self, path: &Path) -> Result<()> {
         if !self.exists(path)? {
             return Ok(());
         }
-        let removed =
-            self.disk.remove_file(path).and_then(|()| self.disk.sync_dir(&self.config.member_dir()));
+        let removed = self.disk.remove_file(path).and_then(|()| self.disk.sync_dir(disk::parent_of(path)));
         removed.map_err(io(format!("remove {}", path.display())))
     }
 }

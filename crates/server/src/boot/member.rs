@@ -10,7 +10,7 @@ use golang::number::human_bytes;
 use mvcc::watch::{Hub, HubConfig};
 use parking_lot::Mutex;
 use proto::version::RELEASE;
-use raft::Index;
+use raft::{Index, Term};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -29,10 +29,12 @@ use crate::state::environment::Environment;
 use crate::state::inlet::{Flow, Inlet, TakesTurns};
 use crate::state::inputs::{ApplyInput, BackendInput, Batch, LogInput, RaftInput, WatchHistoryInput};
 use crate::state::lessor::SharedLessor;
+use crate::state::lost_data::Origin;
 use crate::state::metrics::Metrics;
 use crate::state::passwords::Passwords;
 use crate::state::progress::{FileProgress, RaftProgress};
 use crate::state::read_waiters::{ApplyWaiters, ReadQueue};
+use crate::state::repair::RepairState;
 use crate::state::request_id::RequestIds;
 use crate::state::shared::{Accounts, Consensus, Files, InFlight, Local, Shared, StopReason, Store};
 use crate::state::slow_syncs::SlowSyncs;
@@ -376,8 +378,10 @@ fn share(
         member_id,
         cluster_id: booted.cluster_id,
         origin: booted.origin,
+        is_newcomer: booted.origin == Origin::EmptyDirectory && booted.hard_state.term == Term(1),
         clock,
-        disk,
+        disk: booted.disk.clone(),
+        repair: RepairState::new(disk, booted.repair.take()),
         network,
         background,
         metrics,

@@ -13,7 +13,8 @@
 //! | present, with a torn write or a hole | any | the log is cut there once all other checks have passed; refused if the hole was once synced ([`hole`]) |
 //! | present | any, with `--force-new-cluster` | as above, then all other members are removed ([`restart`]) |
 //!
-//! A directory that is marked as having lost data is refused ([`lost_data`]).
+//! A directory that is marked as having lost data is refused ([`lost_data`]). If a start fails on damage, or the
+//! other members remember a member whose directory is empty, the member is repaired where that is safe ([`repair`]).
 
 mod database;
 mod file_ahead;
@@ -27,6 +28,9 @@ mod lost_data;
 pub mod member;
 mod new_cluster;
 mod old_members;
+mod refill;
+mod remains;
+mod repair;
 mod restart;
 
 use std::fmt;
@@ -53,9 +57,11 @@ use crate::config::{ClusterState, Config};
 use crate::network::Network;
 use crate::stages::apply::Start;
 use crate::stages::backend::restore;
+use crate::state::clock::Clock;
 use crate::state::environment::Environment;
 use crate::state::inputs::Restored;
 use crate::state::lost_data::Origin;
+use crate::state::repair::{Obstacle, Resumed};
 
 /// Limit on the bytes of uncommitted proposals, so that a stalled disk cannot fill the memory. Further
 /// proposals get "too many requests".
@@ -71,6 +77,9 @@ pub struct Booted {
     pub member_id: MemberId,
     pub cluster_id: ClusterId,
     pub origin: Origin,
+    /// The disk that holds `db` and `wal`. It is in memory if the member is hollow.
+    pub disk: Arc<dyn Disk>,
+    pub repair: Option<Resumed>,
     pub db: Db,
     pub db_path: PathBuf,
     pub wal: Wal,
@@ -109,6 +118,16 @@ pub enum BootError {
     Data(String),
     /// The keys are unreadable, or differ from those of the other members.
     Corrupt(String),
+    /// The data of a member that has other voters is damaged, and `obstacle` prevents its repair.
+    Unrepaired {
+        error: Box<BootError>,
+        member_id: MemberId,
+        obstacle: Obstacle,
+    },
+    /// The log is lost, and with it the cluster's id. A repair can begin once another member answers.
+    NoPeerAnswers(Box<BootError>),
+    /// `--force-new-cluster` is set, but the directory is in a repair, and lacks the cluster's data.
+    ForcedWithoutData,
 }
 
 impl fmt::Display for BootError {
@@ -119,6 +138,10 @@ impl fmt::Display for BootError {
             BootError::LostData { evidence, .. } => {
                 write!(f, "an earlier start found that data is lost: {evidence}")
             }
+            BootError::Unrepaired { error, .. } | BootError::NoPeerAnswers(error) => error.fmt(f),
+            BootError::ForcedWithoutData => f.write_str(
+                "--force-new-cluster is set, but this member is being repaired, and its data is incomplete",
+            ),
             BootError::Wal(error) => write!(f, "write-ahead log: {error}"),
             BootError::File { path, error } => write!(f, "database file {}: {error}", path.display()),
             BootError::Config(text) | BootError::Data(text) | BootError::Corrupt(text) => f.write_str(text),
@@ -142,7 +165,9 @@ fn io(action: impl Into<String>) -> impl FnOnce(std::io::Error) -> BootError {
 }
 
 /// The member's data directory during a start.
+#[derive(Clone)]
 struct Dir<'a> {
+    clock: Clock,
     config: &'a Config,
     log: wal::Options,
     disk: Arc<dyn Disk>,
@@ -158,6 +183,7 @@ struct Dir<'a> {
 pub fn boot(config: &Config, environment: &Environment, runtime: &Handle) -> Result<Booted> {
     let snap_dir = config.snap_dir();
     let dir = Dir {
+        clock: environment.clock.clone(),
         config,
         log: environment.log,
         disk: environment.disk.clone(),
@@ -168,24 +194,28 @@ pub fn boot(config: &Config, environment: &Environment, runtime: &Handle) -> Res
         snap_dir,
     };
     dir.prepare()?;
-    match wal::probe(dir.disk.as_ref(), &dir.wal_dir)? {
-        Presence::Absent => dir.start_first(),
-        Presence::Unborn if dir.is_of_joined_member()? => dir.restart(),
-        Presence::Unborn => {
-            // Check before discarding the WAL: if the start is refused, the operator needs the WAL to find the cause.
-            dir.refuse_file_without_log()?;
-            tracing::warn!(
-                wal_dir = %dir.wal_dir.display(),
-                "discarding a write-ahead log that was never completely made; it holds no acknowledged writes"
-            );
-            wal::discard_unborn(dir.disk.as_ref(), &dir.wal_dir)?;
-            dir.start_first()
-        }
-        Presence::Present => dir.restart(),
-    }
+    dir.start_or_repair()
 }
 
 impl Dir<'_> {
+    fn start(&self) -> Result<Booted> {
+        match wal::probe(self.disk.as_ref(), &self.wal_dir)? {
+            Presence::Absent => self.start_first(),
+            Presence::Unborn if self.is_of_joined_member()? => self.restart(),
+            Presence::Unborn => {
+                // Check before discarding the WAL: if the start is refused, the operator needs the WAL to find the cause.
+                self.refuse_file_without_log()?;
+                tracing::warn!(
+                    wal_dir = %self.wal_dir.display(),
+                    "discarding a write-ahead log that was never completely made; it holds no acknowledged writes"
+                );
+                wal::discard_unborn(self.disk.as_ref(), &self.wal_dir)?;
+                self.start_first()
+            }
+            Presence::Present => self.restart(),
+        }
+    }
+
     fn start_first(&self) -> Result<Booted> {
         match self.config.initial_cluster_state {
             ClusterState::New => self.start_new(),
@@ -313,6 +343,8 @@ impl Dir<'_> {
             member_id,
             cluster_id,
             origin: Origin::EmptyDirectory,
+            disk: self.disk.clone(),
+            repair: None,
             db,
             db_path: self.db_path.clone(),
             wal,

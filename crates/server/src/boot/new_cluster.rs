@@ -22,10 +22,19 @@ impl Dir<'_> {
         let me = self.own_member(&members)?;
         let others = members.iter().filter(|member| member.id != me);
         let urls: Vec<&String> = others.flat_map(|member| &member.peer_urls).collect();
-        if self.is_bootstrapped(me, &urls) {
+        let answers = self.ask_each(&urls);
+        // Other flags give another cluster id, and then mean a new cluster.
+        let of_this_cluster: Vec<_> =
+            answers.iter().filter(|answer| answer.cluster_id == cluster_id).cloned().collect();
+        if let Some(booted) = self.repair_if_remembered(&of_this_cluster)? {
+            return Ok(booted);
+        }
+        // Such a member has lost its data, including its votes and acknowledged entries.
+        let has_run = |member: &Member| member.id == me && !member.attributes.client_urls.is_empty();
+        if answers.iter().any(|answer| answer.members.iter().any(has_run)) {
             return Err(self.already_bootstrapped(me));
         }
-        self.unmark_if_founded_anew(me, &urls)?;
+        self.unmark_if_founded_anew(me, &answers)?;
         self.refuse_file_without_log()?;
         tracing::info!(local_member_id = %me, cluster_id = %cluster_id, "starting local member");
         let mut wal = self.create_log(me, cluster_id)?;
@@ -36,13 +45,6 @@ impl Dir<'_> {
         wal.sync()?;
         let db = self.open_db(FileAge::MayBeUnborn)?;
         self.assemble(wal, db, me, cluster_id, LogState { hard_state, snapshot: None, entries })
-    }
-
-    /// Returns whether the running cluster has seen this member start before. If so, the member has lost its
-    /// data, including its votes and acknowledged entries.
-    fn is_bootstrapped(&self, me: MemberId, urls: &[&String]) -> bool {
-        let Ok(remote) = self.ask_cluster(urls, ASK_LIMIT) else { return false };
-        remote.members.iter().any(|member| member.id == me && !member.attributes.client_urls.is_empty())
     }
 
     /// Returns the members of `--initial-cluster`, with ids derived from their URLs and the cluster token.

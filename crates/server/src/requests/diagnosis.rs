@@ -40,7 +40,13 @@ impl Server {
 
     /// Returns a member's name, or its id if it has none.
     pub fn member_name(&self, id: MemberId) -> String {
-        let name = self.cluster().member(id).map(|member| member.attributes.name.clone());
+        let cluster = self.cluster();
+        let of_repair = self.shared.local.repair.resumed.iter().flat_map(|resumed| &resumed.marker.members);
+        let name = cluster
+            .members()
+            .chain(of_repair)
+            .find(|member| member.id == id)
+            .map(|it| it.attributes.name.clone());
         name.filter(|name| !name.is_empty()).unwrap_or_else(|| id.to_string())
     }
 
@@ -78,7 +84,10 @@ impl Server {
 
     fn no_leader(&self, history: &mut ClusterHistory) -> Option<Condition> {
         // A learner starts no election, so it never forgets its last leader.
-        if self.raft().leader().is_some_and(|leader| !self.is_learner() || self.is_reachable(leader)) {
+        let has_leader =
+            self.raft().leader().is_some_and(|leader| !self.is_learner() || self.is_reachable(leader));
+        // The condition of a repair says what it waits for.
+        if has_leader || self.is_repairing() {
             history.leaderless_since = None;
             return None;
         }

@@ -43,6 +43,8 @@ pub enum ReceiveError {
     Local,
     /// The message proposes a malformed entry.
     Unapplicable,
+    /// The message is a snapshot, and this member runs without its files.
+    Hollow,
     /// The queue of the raft stage is full.
     Full,
     Stopped,
@@ -55,6 +57,7 @@ impl fmt::Display for ReceiveError {
             ReceiveError::NotForThisMember => "cannot process message to mismatch member",
             ReceiveError::Local => "cannot process message of a local type",
             ReceiveError::Unapplicable => "cannot process proposal that could not be applied",
+            ReceiveError::Hollow => "cannot store a snapshot at this step of a repair",
             ReceiveError::Full => "too many messages wait",
             ReceiveError::Stopped => "server stopped",
         })
@@ -103,6 +106,9 @@ impl Server {
         }
         if message.kind == MessageType::ForgetLeader {
             return Err(ReceiveError::Local);
+        }
+        if message.kind == MessageType::Snap && self.is_hollow() {
+            return Err(ReceiveError::Hollow);
         }
         if message.kind == MessageType::Prop
             && let Err(error) = message.entries.iter().try_for_each(check_proposed)

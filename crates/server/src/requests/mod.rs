@@ -12,6 +12,7 @@ mod old_txns;
 mod passwords;
 mod propose;
 pub mod reads;
+mod repair;
 pub mod server;
 mod space;
 mod space_conditions;

@@ -65,6 +65,9 @@ impl Server {
 
     /// Requests a read index, for which the leader checks with a quorum, and waits as `until` specifies.
     pub(crate) async fn read_index(&self, until: Until) -> Result<(), Error> {
+        if self.is_repairing() {
+            return Err(Error::Repairing);
+        }
         let started = Instant::now();
         let (waiter, answered) = ReadWaiter::new(until);
         if self.shared.in_flight.reads.enqueue(waiter) {

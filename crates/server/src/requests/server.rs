@@ -37,6 +37,7 @@ use crate::state::shared::{Shared, StopReason};
 /// | `diagnosis.rs`, `space_conditions.rs` | conditions: the troubles that the member has now |
 /// | `downgrade.rs` | downgrades |
 /// | `from_peers.rs` | raft messages and snapshots from other members |
+/// | `repair.rs` | the state of a repair from the other members |
 /// | `strangers.rs` | peers that have this cluster's id, but are not in the member list |
 /// | `propose.rs` | the way into the log that all writes share (internal) |
 /// | `tasks/mod.rs` | waiting for readiness |

@@ -9,7 +9,7 @@ use membership::{ClusterId, Member, MemberId, Repair};
 
 use crate::requests::server::Server;
 use crate::state::conditions::{Condition, ConditionKind};
-use crate::state::lost_data::Origin;
+use crate::state::lost_data::{Loss, Origin};
 
 const ASK_LIMIT: Duration = Duration::from_secs(5);
 /// The condition `ForeignPeers` ends if no stranger has listed this member for this long.
@@ -50,7 +50,8 @@ impl Server {
                 let has_other_voter =
                     remote.members.iter().any(|other| !other.is_learner && other.id != listed.id);
                 let is_proof = has_other_voter && !listed.attributes.client_urls.is_empty();
-                self.note_listed_by(&url.chars().take(URL_CHARS_MAX).collect::<String>(), listed, is_proof);
+                let url: String = url.chars().take(URL_CHARS_MAX).collect();
+                self.note_listed_by(&url, listed, &remote.members, is_proof);
             }
             return;
         }
@@ -58,7 +59,7 @@ impl Server {
 
     /// Stops this member for lost data, or reports the condition `ForeignPeers`. `is_proof` says whether the
     /// stranger lists this member as started, beside another voter.
-    fn note_listed_by(&self, url: &str, listed: &Member, is_proof: bool) {
+    fn note_listed_by(&self, url: &str, listed: &Member, members: &[Member], is_proof: bool) {
         let shared = &self.shared;
         let was_founded_alone = shared.local.origin == Origin::EmptyDirectory
             && shared.local.cluster_id == ClusterId::of([shared.local.member_id]);
@@ -68,7 +69,7 @@ impl Server {
                  id, and lists this one as started",
                 shared.local.cluster_id
             );
-            return shared.local.stop_for_lost_data(listed.id, evidence);
+            return shared.local.stop_for_lost_data(listed.id, evidence, members, Loss::Directory);
         }
         let help = format!(
             "members of another cluster with this id still run, and list this member's URL. Compare the keys on both \

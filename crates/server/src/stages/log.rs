@@ -192,6 +192,7 @@ impl LogStage {
     fn write_batch(&mut self, first: LogInput) -> Result<Flow, LogError> {
         let mut persists = Vec::new();
         let mut snapshot = None;
+        let mut commit = None;
         let mut flow = Flow::Continue;
         let mut bytes = 0;
         let mut next = Some(first);
@@ -203,6 +204,7 @@ impl LogStage {
                 }
                 LogInput::Commit(hard_state) => self.wal.append(Some(&hard_state), &[])?,
                 LogInput::Snapshot { index, term, conf_state } => snapshot = Some((index, term, conf_state)),
+                LogInput::SyncCommit { index, done } => commit = Some((index, done)),
                 LogInput::Stop => {
                     flow = Flow::Stop;
                     break;
@@ -211,6 +213,11 @@ impl LogStage {
             next = if bytes < BATCH_BYTES_MAX { self.inputs.try_recv().ok() } else { None };
         }
         self.persist(persists)?;
+        if let Some((index, done)) = commit {
+            self.raise_commit(index)?;
+            self.wal.sync()?;
+            done.send(()).ok();
+        }
         if let Some((index, term, conf_state)) = snapshot {
             self.save_snapshot(index, term, &conf_state)?;
         }
@@ -316,14 +323,19 @@ impl LogStage {
         Ok(())
     }
 
+    /// Appends a commit index of at least `applied`. That is safe, because applied entries are committed and durable.
+    fn raise_commit(&mut self, applied: Index) -> Result<(), wal::Error> {
+        let hard_state = self.wal.hard_state();
+        if hard_state.commit < applied {
+            self.wal.append(Some(&HardState { commit: applied, ..hard_state }), &[])?;
+        }
+        Ok(())
+    }
+
     fn save_snapshot(&mut self, index: Index, term: Term, conf_state: &ConfState) -> Result<(), wal::Error> {
         let id = EntryId::new(term, index);
-        // A restart ignores snapshots past the commit index. Raising the commit index is safe, because
-        // applied entries are committed.
-        let hard_state = self.wal.hard_state();
-        if hard_state.commit < id.index {
-            self.wal.append(Some(&HardState { commit: id.index, ..hard_state }), &[])?;
-        }
+        // A restart ignores snapshots past the commit index.
+        self.raise_commit(id.index)?;
         self.wal.save_snapshot(&SnapshotRecord {
             index: id.index,
             term: id.term,

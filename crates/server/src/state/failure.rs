@@ -31,6 +31,8 @@ pub enum FailureKind {
     /// A leader relies on entries that this restored or forced member lacks. That leader may belong to the
     /// cluster from before the restore or the forced start.
     BehindAfterReset,
+    /// The damaged files hold committed entries that the leader lacks, so a repair would give up acknowledged writes.
+    AheadOfCluster,
     /// The data directory or the log's directory was removed, moved or replaced.
     DirectoryGone,
 }

@@ -13,7 +13,7 @@ use raft::{
     SnapshotStatus, Term,
 };
 use storage::{Applied, Write};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::error::Error;
 use crate::network::ConnectionLoss;
@@ -80,6 +80,17 @@ pub enum RaftInput {
     TransferLeader(MemberId),
     /// Advance raft by this many ticks: see `--initial-election-tick-advance`.
     AdvanceTicks(u32),
+    /// Accept this peer's messages: it does not remember this member (`tasks/newcomer.rs`).
+    Trust(MemberId),
+    /// Stop taking part in raft, and forward the messages for an inquiry. A member that is not a follower drops the sender.
+    FallSilent(mpsc::Sender<Message>),
+    /// End the silence or the abstention of a repair.
+    VoteAgain,
+    /// Make the log durable with a commit index of at least `index`. `done` is dropped if the log lacks that entry.
+    SyncCommit {
+        index: Index,
+        done: oneshot::Sender<()>,
+    },
     Stop,
 }
 
@@ -111,6 +122,11 @@ pub enum LogInput {
     Persist(Persist),
     /// The final commit index, sent when the raft stage stops.
     Commit(HardState),
+    /// See [`RaftInput::SyncCommit`]. The entry at `index` is durable and committed.
+    SyncCommit {
+        index: Index,
+        done: oneshot::Sender<()>,
+    },
     /// The database file is durable up to this entry, so older segments may be released.
     Snapshot {
         index: Index,

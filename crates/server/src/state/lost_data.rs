@@ -1,4 +1,4 @@
-//! The mark: a file that keeps a member from starting once it has learnt that it lost data.
+//! The mark: a file that keeps a member from starting once it has learnt that it lost data, and cannot be repaired.
 //!
 //! Without the mark, the next start might not find the evidence of the loss again. The member would then vote
 //! with an empty log, or lead an empty store under its old cluster's id.
@@ -7,12 +7,14 @@ use std::io;
 use std::path::PathBuf;
 
 use disk::{Disk, OpenMode};
-use membership::MemberId;
+use membership::{Member, MemberId};
+use raft::Index;
 use serde_json::{Value, json};
 
 use crate::config::Config;
 use crate::state::failure::FailureKind;
-use crate::state::shared::Local;
+use crate::state::repair::{Marker, Obstacle, Step};
+use crate::state::shared::{Local, StopReason};
 
 /// At most this many bytes of a mark are read. A longer mark counts as incomplete.
 const MARK_BYTES_MAX: usize = 4096;
@@ -28,6 +30,17 @@ pub enum Origin {
     Reset,
     /// The first segments have been purged, so the log no longer shows how it began.
     Unknown,
+}
+
+/// What a running member has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// The end of its log, which has the commit index `commit`. The rest is the data of the member's present cluster.
+    Entries { commit: Index },
+    /// Its whole directory. It has since founded a cluster by mistake.
+    Directory,
+    /// Perhaps nothing: no leader has continued its restored or forced data, and its peers may be from before that.
+    Unclear,
 }
 
 /// The content of the file [`Config::lost_data_mark`].
@@ -54,8 +67,8 @@ impl Config {
 }
 
 impl Mark {
-    /// Writes and syncs the mark. Only logs a failure, because the member stops in any case.
-    pub fn save(&self, disk: &dyn Disk, config: &Config) {
+    /// Writes and syncs the mark. Logs a failure and returns `false`; the member stops in any case.
+    pub fn save(&self, disk: &dyn Disk, config: &Config) -> bool {
         let text = json!({
             "member": self.member.to_string(),
             "listed-as": self.listed_as.to_string(),
@@ -70,9 +83,10 @@ impl Mark {
             file.sync_data()?;
             disk.sync_dir(&config.member_dir())
         });
-        if let Err(error) = saved {
+        if let Err(error) = &saved {
             tracing::error!(path = %path.display(), %error, "failed to mark the data directory as having lost data");
         }
+        saved.is_ok()
     }
 
     /// Reads the mark, which must exist. Returns `None` if a crash or a full disk has left it incomplete.
@@ -96,11 +110,25 @@ impl Mark {
 }
 
 impl Local {
-    /// Stops the member because the cluster relies on data that the member lacks. Marks the data directory,
-    /// unless the log comes from a restore or a forced start. Blocks on the disk.
-    pub fn stop_for_lost_data(&self, listed_as: MemberId, evidence: String) {
+    /// Stops the member because the cluster relies on data that the member lacks. Has it restart for a repair if the
+    /// cluster's `members` allow one; the list is empty if they are unknown. Otherwise marks the data directory, unless
+    /// the log comes from a restore or a forced start. Blocks on the disk.
+    pub fn stop_for_lost_data(&self, listed_as: MemberId, evidence: String, members: &[Member], loss: Loss) {
         // A second caller waits here. Its stop signal would otherwise end the process before the mark is durable.
         self.loss_reported.call_once(|| {
+            if loss != Loss::Unclear && Obstacle::find(&self.config, listed_as, members).is_none() {
+                let (holds_data, commit) = match loss {
+                    Loss::Entries { commit } => (true, commit),
+                    Loss::Directory | Loss::Unclear => (false, Index::ZERO),
+                };
+                let (member_id, cluster_id, members) = (listed_as, self.cluster_id, members.to_vec());
+                let (evidence, step) = (evidence.clone(), Step::Silent);
+                let marker = Marker { member_id, cluster_id, members, evidence, holds_data, commit, step };
+                match marker.save(self.repair.disk.as_ref(), &self.config) {
+                    Ok(()) => return self.stop_with(StopReason::Restart),
+                    Err(error) => tracing::error!(%error, "failed to write the marker of a repair"),
+                }
+            }
             if self.origin == Origin::Reset {
                 return self.fail(FailureKind::BehindAfterReset, evidence);
             }

@@ -18,6 +18,7 @@ pub mod process_metrics;
 pub mod progress;
 pub mod quota;
 pub mod read_waiters;
+pub mod repair;
 pub mod request_id;
 pub mod shared;
 pub mod size;

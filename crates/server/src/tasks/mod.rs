@@ -10,7 +10,9 @@ mod diagnosis;
 mod first_election;
 mod lease_checkpoints;
 mod lease_expiry;
+mod newcomer;
 mod publish;
+mod repair;
 mod revision_times;
 mod space;
 mod usage;
@@ -31,6 +33,9 @@ impl Server {
     pub async fn become_ready(&self) {
         let mut stopping = self.stopping();
         let ready = async {
+            while self.is_repairing() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
             publish::publish(self.clone()).await;
             self.note_ready();
             while self.cluster().version().is_none() {
@@ -60,6 +65,10 @@ pub fn spawn(server: &Server, shared: &Shared, runtime: &Handle) -> JoinSet<()> 
     tasks.spawn_on(cluster_version::end_downgrade(server(), local()), runtime);
     tasks.spawn_on(space::raise_alarm_when_wanted(server(), files()), runtime);
     tasks.spawn_on(diagnosis::diagnose_periodically(server()), runtime);
+    tasks.spawn_on(repair::repair(server(), local(), consensus()), runtime);
+    if shared.local.is_newcomer {
+        tasks.spawn_on(newcomer::ask_peers(local(), consensus()), runtime);
+    }
     if shared.local.config.maintenance == Maintenance::Auto {
         tasks.spawn_on(space::follow_policy(server(), local(), files()), runtime);
     }

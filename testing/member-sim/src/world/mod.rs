@@ -305,6 +305,7 @@ impl World {
                     self.slots[at].is_retired = true;
                     self.slots[at].end(&self.wires);
                 }
+                Some(StopReason::Restart) => return Err(format!("member {at} restarts for a repair")),
                 Some(StopReason::Failed(_)) if self.slots[at].disk_fails => {
                     self.slots[at].crash(&self.wires, &mut self.rng);
                 }

@@ -77,6 +77,12 @@ pub fn parts(tx: &ReadTx, path: &Path, config: &Config) -> Result<Parts, String>
     })
 }
 
+/// Returns whether [`parts`] refuses the file because a newer release wrote it.
+pub fn is_too_new(tx: &ReadTx, path: &Path) -> bool {
+    storage::storage_version(tx).is_ok_and(|version| version > Some(STORAGE_VERSION_MAX))
+        || cluster(tx, path).is_ok_and(|cluster| cluster.version().and_then(version::refusal).is_some())
+}
+
 /// Returns the raft configuration for a member list. The list is saved in the same transaction as the applied
 /// index, so it is the configuration at that index. The configuration in a snapshot record may be older.
 /// Source: etcd 3.7 `server/etcdserver/bootstrap.go`.

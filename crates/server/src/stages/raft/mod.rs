@@ -10,9 +10,10 @@ mod parked;
 mod proposals;
 mod read_rounds;
 mod reads;
+mod repair;
 mod role;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,8 +21,9 @@ use crossbeam_channel::{Receiver, Sender};
 use membership::MemberId;
 use raft::{
     Acknowledgement, ConfChangeV2, ConfState, Entry, HardState, Index, MemoryStorage, Message, MessageType,
-    Persist, PersistAck, Progress, RawNode, Ready, Role, Snapshot, SoftState, Storage, Synced,
+    Persist, PersistAck, Progress, RawNode, Ready, Role, Snapshot, SoftState, Standing, Storage, Synced,
 };
+use tokio::sync::mpsc;
 
 use crate::error::Error;
 use crate::stages::commit_notices;
@@ -78,6 +80,10 @@ pub struct RaftStage {
     /// stage reported it as durable.
     applied_early: Option<(Index, ConfState)>,
     role: Option<SoftState>,
+    /// The peers that a founder may answer before it knows a leader (`tasks/newcomer.rs`). `None` stands for all.
+    trusted: Option<BTreeSet<MemberId>>,
+    /// Receives the messages for the inquiry while this member is silent.
+    to_inquiry: Option<mpsc::Sender<Message>>,
 }
 
 impl TakesTurns for RaftStage {
@@ -143,6 +149,8 @@ impl RaftStage {
             late_commit: None,
             applied_early: None,
             role: None,
+            trusted: shared.local.is_newcomer.then(BTreeSet::new),
+            to_inquiry: None,
         }
     }
 
@@ -170,9 +178,12 @@ impl RaftStage {
         self.node.campaign();
     }
 
+    /// Returns `false` during a repair, when the configuration may be one of the cluster's first.
     fn is_sole_voter(&self) -> bool {
         let voters = &self.node.configuration().voters;
-        !voters.is_joint() && voters.incoming.0.iter().eq([&self.local.member_id.0])
+        self.node.standing() == Standing::Voting
+            && !voters.is_joint()
+            && voters.incoming.0.iter().eq([&self.local.member_id.0])
     }
 
     /// Returns whether `message` comes from an earlier cluster with the same id, and must not depose this
@@ -222,11 +233,16 @@ impl RaftStage {
             }
             RaftInput::TransferLeader(to) => self.node.transfer_leader(to.0),
             RaftInput::AdvanceTicks(ticks) => (0..ticks).for_each(|_| self.node.tick()),
+            RaftInput::Trust(id) => self.trusted.iter_mut().for_each(|trusted| _ = trusted.insert(id)),
+            RaftInput::FallSilent(to_inquiry) => self.fall_silent(to_inquiry),
+            RaftInput::VoteAgain => self.vote_again(),
+            RaftInput::SyncCommit { index, done } => self.sync_commit(index, done),
             RaftInput::Stop => unreachable!("`Stop` is handled by the caller"),
         }
     }
 
     fn step(&mut self, message: Message) {
+        let Some(message) = self.screen(message) else { return };
         if self.is_from_earlier_cluster(&message) {
             return tracing::debug!(from = %MemberId(message.from), "ignored a raft message of an unknown member");
         }
@@ -237,8 +253,7 @@ impl RaftStage {
         match self.node.step(message) {
             Ok(()) => {}
             Err(error) if error.is_fatal() => {
-                let evidence = format!("raft message {kind:?} of member {from}: {error}");
-                self.local.stop_for_lost_data(self.local.member_id, evidence);
+                self.stop_for_lost_data(format!("raft message {kind:?} of member {from}: {error}"));
             }
             Err(error) => tracing::debug!(%error, ?kind, %from, "ignored a raft message"),
         }

@@ -51,6 +51,7 @@ impl RaftStage {
         }
         self.consensus.note_leader(leader);
         if leader.is_some() {
+            self.trusted = None;
             self.propose_parked();
             self.release_changes();
             self.ask_new_leader_for_reads();

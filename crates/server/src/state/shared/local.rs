@@ -18,6 +18,7 @@ use crate::state::damage::FileHealth;
 use crate::state::failure::{Failure, FailureKind};
 use crate::state::lost_data::Origin;
 use crate::state::metrics::Metrics;
+use crate::state::repair::RepairState;
 
 /// The state that every part of a member needs. None of it is replicated.
 pub struct Local {
@@ -25,6 +26,8 @@ pub struct Local {
     pub member_id: MemberId,
     pub cluster_id: ClusterId,
     pub origin: Origin,
+    /// Whether the member started with only the entries that found a cluster, and had never heard of a later term.
+    pub is_newcomer: bool,
     pub clock: Clock,
     pub disk: Arc<dyn Disk>,
     pub network: Arc<dyn Network>,
@@ -32,6 +35,7 @@ pub struct Local {
     pub metrics: Metrics,
     pub conditions: Conditions,
     pub file_health: watch::Sender<FileHealth>,
+    pub repair: RepairState,
     /// `Some` once the member begins to stop.
     pub stop: watch::Sender<Option<StopReason>>,
     /// Completes when the member has stopped for lost data.
@@ -45,6 +49,8 @@ pub enum StopReason {
     Failed(Failure),
     /// The member was removed from its cluster.
     Removed,
+    /// A repair continues at the next start, which should follow at once.
+    Restart,
 }
 
 impl Local {

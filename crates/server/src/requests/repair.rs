@@ -1,0 +1,44 @@
+//! What a member tells clients and peers about its repair.
+
+use membership::{Member, MemberId};
+
+use crate::requests::server::Server;
+use crate::state::damage::FileHealth;
+use crate::state::repair::Fitness;
+
+impl Server {
+    /// Returns whether this member is silent or refilling. Its store may then be empty or old, so it serves no clients.
+    pub fn is_repairing(&self) -> bool {
+        self.shared.local.repair.is_active()
+    }
+
+    /// Returns whether this member runs without its files, which are damaged or lost.
+    pub fn is_hollow(&self) -> bool {
+        self.shared.local.repair.is_hollow()
+    }
+
+    pub fn fitness(&self) -> Fitness {
+        if self.is_repairing() {
+            return Fitness::Repairing;
+        }
+        match *self.shared.local.file_health.borrow() {
+            FileHealth::Damaged(_) => Fitness::Damaged,
+            FileHealth::Sound | FileHealth::Suspect(_) => Fitness::Sound,
+        }
+    }
+
+    /// Returns the members for a peer that asks whether it has run before. The list of a refilling member may be years
+    /// old, so it names none.
+    pub fn members_for_peers(&self) -> Vec<Member> {
+        let repair = &self.shared.local.repair;
+        if repair.resumed.is_some() && repair.is_active() {
+            return Vec::new();
+        }
+        self.cluster().members().cloned().collect()
+    }
+
+    /// Notes a peer of this cluster that is not in the member list. A member without data finds its cluster that way.
+    pub fn note_caller(&self, id: MemberId, urls: &[String]) {
+        self.shared.local.repair.note_caller(id, urls);
+    }
+}
