@@ -1,12 +1,11 @@
-//! Consistency check: the checks of `bbolt check`, plus invariants that bbolt relies on but does not verify.
+//! Consistency check: the checks of `bbolt check`, the CRCs, and invariants that bbolt relies on but does not verify.
 //!
 //! Each page is visited once, so the check takes linear time and terminates on cyclic references.
 
 use std::fmt;
 
 use crate::freelist::{self, Span};
-use crate::meta::NO_FREELIST;
-use crate::page::{BucketHeader, DEPTH_MAX, Kind, Page, Pages};
+use crate::page::{BucketHeader, DEPTH_MAX, Kind, Page, PageRef, Pages};
 use crate::reach::PageSet;
 use crate::read::{Bucket, BucketHandle, ReadTx, Root};
 use crate::read_ahead::ReadAhead;
@@ -42,13 +41,13 @@ pub fn check(tx: &ReadTx) -> Vec<Finding> {
     let mut checker = Checker::new(tx);
     let mut unused = Vec::new();
     let mut stored = None;
-    if tx.meta().freelist != NO_FREELIST {
-        match freelist::decode(tx.pages(), tx.meta().freelist) {
+    if let Some(list) = tx.meta().freelist_ref() {
+        match freelist::decode(tx.pages(), list) {
             Ok((span, free)) => {
                 unused.extend(free.spans());
                 stored = Some(span);
             }
-            Err(error) => checker.report(tx.meta().freelist, error.to_string()),
+            Err(error) => checker.report(list.id, error.to_string()),
         }
     }
     checker.stored(stored);
@@ -62,10 +61,10 @@ pub fn check(tx: &ReadTx) -> Vec<Finding> {
 /// Runs [`check`] against the writer's in-memory list of unused pages instead of the stored freelist.
 pub(crate) fn check_with_freelist(tx: &ReadTx, unused: &[Span]) -> Vec<Finding> {
     let mut checker = Checker::new(tx);
-    if tx.meta().freelist != NO_FREELIST {
-        match freelist::decode(tx.pages(), tx.meta().freelist) {
+    if let Some(list) = tx.meta().freelist_ref() {
+        match freelist::decode(tx.pages(), list) {
             Ok((span, _)) => checker.stored(Some(span)),
-            Err(error) => checker.report(tx.meta().freelist, error.to_string()),
+            Err(error) => checker.report(list.id, error.to_string()),
         }
     }
     checker.tree();
@@ -139,13 +138,13 @@ impl<'tx> Checker<'tx> {
         }
         let mut nested = Vec::new();
         match bucket.handle().root {
-            Root::Page(id) => {
+            Root::Page(root) => {
                 let leaves = LeafIds::seek(&bucket, b"").ok();
                 self.ahead = leaves.map(|(_, rest)| ReadAhead::new(self.pages, rest));
                 let mut leaf_depth = None;
-                self.page(id, Bounds { low: None, high: None }, 0, &mut leaf_depth, &mut nested);
+                self.page(root, Bounds { low: None, high: None }, 0, &mut leaf_depth, &mut nested);
             }
-            Root::Inline(_) => match bucket.root_page() {
+            Root::Inline(..) => match bucket.root_page() {
                 Ok(page) => self.leaf(&page, Bounds { low: None, high: None }, &mut nested),
                 Err(error) => self.report(0, error.to_string()),
             },
@@ -157,16 +156,17 @@ impl<'tx> Checker<'tx> {
 
     fn page(
         &mut self,
-        id: u64,
+        at: PageRef,
         bounds: Bounds<'tx>,
         depth: usize,
         leaf_depth: &mut Option<usize>,
         nested: &mut Vec<BucketHandle>,
     ) {
+        let id = at.id;
         if depth > DEPTH_MAX {
             return self.report(id, "tree too deep");
         }
-        let page = match self.pages.page(id) {
+        let page = match self.pages.page(at) {
             Ok(page) => page,
             Err(error) => return self.report(id, error.to_string()),
         };

@@ -4,4 +4,4 @@ mod compact;
 mod snapshot;
 
 pub use compact::{Progress, compact_into};
-pub use snapshot::{Snapshot, snapshot};
+pub use snapshot::{Snapshot, snapshot, snapshot_size};

@@ -1,7 +1,7 @@
 //! Walking a bucket's keys in order, forwards and backwards.
 
 use crate::error::{Error, Result};
-use crate::page::{DEPTH_MAX, Kind, Page};
+use crate::page::{DEPTH_MAX, Kind, Page, PageRef};
 use crate::read::{Bucket, Entry};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -79,6 +79,15 @@ impl<'tx> Cursor<'tx> {
         }
     }
 
+    /// Checks the page of the current entry again. Call this after copying the entry into another file, so that
+    /// damage since the cursor entered the page gets no fresh CRC there.
+    pub fn recheck(&self) -> Result<()> {
+        match self.path.as_slice() {
+            [_, .., (leaf, _)] => self.bucket.tx.pages().recheck(leaf.to_ref()),
+            _ => self.bucket.tx.pages().recheck(self.bucket.root_ref()),
+        }
+    }
+
     fn restart(&mut self, direction: Direction) -> Result<()> {
         self.path.clear();
         self.direction = direction;
@@ -96,11 +105,11 @@ impl<'tx> Cursor<'tx> {
         }
     }
 
-    fn enter(&mut self, child: u64, direction: Direction) -> Result<()> {
+    fn enter(&mut self, child: PageRef, direction: Direction) -> Result<()> {
         let page = self.bucket.tx.pages().page(child)?;
         self.entered += 1;
         if self.path.len() >= DEPTH_MAX || self.entered > self.bucket.tx.pages().high_water {
-            return Err(Error::Corrupt { page: child, what: "tree references a page more than once" });
+            return Err(Error::Corrupt { page: child.id, what: "tree references a page more than once" });
         }
         self.path.push((page, Cursor::edge(&page, direction)));
         Ok(())

@@ -8,6 +8,7 @@ use disk::{File, LockKind, Mapping};
 use parking_lot::Mutex;
 
 use crate::check::{self, Finding};
+use crate::checked::{CheckedPages, Checks};
 use crate::error::{Error, Result};
 use crate::freelist::{Freelist, Span};
 use crate::meta::{self, Meta};
@@ -15,6 +16,7 @@ use crate::page::Pages;
 use crate::reach;
 use crate::read::ReadTx;
 use crate::reservation;
+use crate::seal::Position;
 use crate::write::WriteTx;
 
 /// bbolt's `InitialMmapSize` has the same purpose; address space costs nothing until it is used.
@@ -50,6 +52,8 @@ pub struct Options {
     pub layout: Layout,
     /// Marks commits as written by Kelson ([`crate::ReadTx::is_signed`]). If false, an existing mark is kept.
     pub sign: bool,
+    /// Stores CRCs in the pages that commits write. If false, commits remove the seal, as bbolt's do.
+    pub checksums: bool,
     /// Address space for the one mapping; a larger file gets twice its size. Less is reserved for a read-only file,
     /// and when address space is scarce: see [`Db::reserved_bytes`].
     pub reserve_bytes: u64,
@@ -68,6 +72,7 @@ impl Default for Options {
             sync_freelist: false,
             layout: Layout::Nested,
             sign: false,
+            checksums: true,
             reserve_bytes: RESERVE_BYTES,
             quota_bytes: None,
             lock_memory: false,
@@ -132,7 +137,8 @@ pub(crate) struct Shared {
     pub options: Options,
     pub current: Mutex<Current>,
     /// `None` in a file opened for reading.
-    writer: Option<Arc<Mutex<Writer>>>,
+    pub writer: Option<Arc<Mutex<Writer>>>,
+    pub checked: Arc<CheckedPages>,
 }
 
 /// State owned by the write transaction.
@@ -145,9 +151,27 @@ pub(crate) struct Writer {
     pub buffer: Vec<u8>,
 }
 
+fn pages_of(meta: &Meta, mapping: &Arc<dyn Mapping>, checked: &Arc<CheckedPages>) -> Pages {
+    Pages {
+        mapping: mapping.clone(),
+        page_size: meta.page_size,
+        high_water: meta.high_water,
+        checked: checked.clone(),
+        checks: Checks::Always,
+    }
+}
+
+/// Takes the lock that bbolt takes on the file.
+pub(crate) fn lock(file: &dyn File, kind: LockKind) -> Result<()> {
+    file.try_lock(kind).map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => Error::Locked,
+        _ => Error::io("lock the database file")(error),
+    })
+}
+
 impl Shared {
     pub fn pages(&self, meta: &Meta) -> Pages {
-        Pages { mapping: self.mapping.clone(), page_size: meta.page_size, high_water: meta.high_water }
+        pages_of(meta, &self.mapping, &self.checked)
     }
 
     pub fn remove_reader(&self, txid: u64) {
@@ -193,11 +217,7 @@ impl Db {
             page_size.is_power_of_two() && (meta::PAGE_SIZE_MIN..=meta::PAGE_SIZE_MAX).contains(&page_size),
             "page size {page_size}"
         );
-        let lock = if options.read_only { LockKind::Shared } else { LockKind::Exclusive };
-        file.try_lock(lock).map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => Error::Locked,
-            _ => Error::io("lock the database file")(error),
-        })?;
+        lock(file.as_ref(), if options.read_only { LockKind::Shared } else { LockKind::Exclusive })?;
         let mut file_size_bytes = file.len().map_err(Error::io("size of the database file"))?;
         if file_size_bytes == 0 && !options.read_only {
             let first = meta::first_pages(page_size);
@@ -212,13 +232,23 @@ impl Db {
             file.sync_and_drop_cache(DROP_CACHE_BYTES).map_err(Error::io("sync the database file"))?;
         }
         let meta = Meta::select(file.as_ref(), file_size_bytes)?;
+        Db::open_at(file, file_size_bytes, meta, options)
+    }
+
+    /// Opens a locked file at a commit that was validated.
+    pub(crate) fn open_at(
+        file: Arc<dyn File>,
+        file_size_bytes: u64,
+        meta: Meta,
+        options: Options,
+    ) -> Result<Db> {
         let (mapping, reserved_bytes) = reservation::map(file.as_ref(), file_size_bytes, &options)
             .map_err(Error::io("map the database file"))?;
         if options.lock_memory {
             mapping.lock_memory().map_err(Error::io("lock the database file in memory"))?;
         }
-        let pages =
-            Pages { mapping: mapping.clone(), page_size: meta.page_size, high_water: meta.high_water };
+        let checked = Arc::new(CheckedPages::new(reserved_bytes / u64::from(meta.page_size)));
+        let pages = pages_of(&meta, &mapping, &checked);
         let writer = match options.read_only {
             true => None,
             false => Some(Writer::load(&pages, &meta, options.layout, file_size_bytes)?),
@@ -231,10 +261,12 @@ impl Db {
         let current = Mutex::new(Current { meta, readers: BTreeMap::new(), stats, poison: None });
         let options = Options { page_size: meta.page_size, ..options };
         let writer = writer.map(|writer| Arc::new(Mutex::new(writer)));
-        Ok(Db { shared: Arc::new(Shared { file, mapping, reserved_bytes, options, current, writer }) })
+        Ok(Db {
+            shared: Arc::new(Shared { file, mapping, reserved_bytes, options, current, writer, checked }),
+        })
     }
 
-    /// Opens a read transaction on the latest commit. Never waits for the writer.
+    /// Opens a read transaction on the latest commit. Never waits for the writer. It makes [`Checks::Always`].
     pub fn begin_read(&self) -> ReadTx {
         let meta = {
             let mut current = self.shared.current.lock();
@@ -257,6 +289,38 @@ impl Db {
             current.meta
         };
         Ok(WriteTx::new(self.shared.clone(), writer, meta))
+    }
+
+    /// Forgets which pages have passed their check, so that [`Checks::UnlessRecent`] checks them again.
+    pub fn expire_checks(&self) {
+        self.shared.checked.clear();
+    }
+
+    /// Gives every page a CRC, and stores `position` in the seal. Writes nothing if both are already in place.
+    ///
+    /// A page without a CRC is taken as it is, so call [`ReadTx::verify`] first. The branch pages that bbolt wrote are
+    /// rewritten in several commits, each of bounded size. After an error for which [`Error::is_out_of_room`] holds,
+    /// the database is still writable unless [`Db::poison`] says otherwise.
+    pub fn seal(&self, position: Position) -> Result<()> {
+        assert!(self.shared.options.checksums, "sealing needs Options::checksums");
+        let tx = self.begin_read();
+        if tx.seal().is_none() {
+            // Rejects a tree that references a page twice, in which the loop below might not end.
+            tx.taken_pages()?;
+        }
+        drop(tx);
+        while self.begin_read().seal().is_none_or(|seal| seal.position != position) {
+            let mut tx = self.begin_write()?;
+            tx.set_position(position);
+            tx.commit_with_more_crcs()?;
+        }
+        Ok(())
+    }
+
+    /// Commits the latest state once more, so that both meta pages describe it. Call this if the previous commit is an
+    /// intermediate state, because a damaged meta page makes the next opening fall back to that commit.
+    pub fn forget_previous_commit(&self) -> Result<()> {
+        self.begin_write()?.commit_unchanged()
     }
 
     pub fn page_size(&self) -> u32 {

@@ -23,7 +23,7 @@ pub enum Error {
     Version {
         found: u32,
     },
-    /// The file violates the format. `page` is where this was detected.
+    /// The file violates the format, or a page does not match its CRC. `page` is where this was detected.
     Corrupt {
         page: u64,
         what: &'static str,
@@ -59,6 +59,19 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns whether the error is [`Error::Corrupt`].
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Error::Corrupt { .. })
+    }
+
+    /// Returns whether the disk, or the address space reserved for the file, has no room.
+    pub fn is_out_of_room(&self) -> bool {
+        match self {
+            Error::Io { error, .. } => disk::is_full(error),
+            other => matches!(other, Error::Full { .. }),
+        }
+    }
+
     pub(crate) fn io(action: &'static str) -> impl FnOnce(io::Error) -> Error {
         move |error| Error::Io { action, error: Arc::new(error) }
     }

@@ -4,7 +4,7 @@
 //! leaves in advance and prefetches them, so these waits overlap.
 
 use crate::error::Result;
-use crate::page::{DEPTH_MAX, Kind, Page, Pages, ValueRef};
+use crate::page::{DEPTH_MAX, Kind, Page, PageRef, Pages, ValueRef};
 use crate::read::Bucket;
 
 /// A page's header is prefetched this many pages before its turn.
@@ -39,14 +39,17 @@ impl Walk<'_> {
         }
         let children = group_by_child(page, keys)?;
         for (child, _) in children.iter().take(HEADER_AHEAD) {
-            self.pages.prefetch_header(*child);
+            self.pages.prefetch_header(child.id);
         }
         for (turn, (child, keys)) in children.iter().enumerate() {
             if let Some((later, _)) = children.get(turn + HEADER_AHEAD) {
-                self.pages.prefetch_header(*later);
+                self.pages.prefetch_header(later.id);
             }
             if let Some((later, _)) = children.get(turn + KEYS_AHEAD) {
-                prefetch_keys(self.pages.page(*later)?)?;
+                match self.pages.is_check_due(*later) {
+                    true => self.pages.prefetch_page(later.id),
+                    false => prefetch_keys(self.pages.page(*later)?)?,
+                }
             }
             self.visit(self.pages.page(*child)?, keys, depth + 1)?;
         }
@@ -67,8 +70,11 @@ impl Walk<'_> {
     }
 }
 
-/// Splits `keys` into runs that are never empty, each with the id of the child page that covers it.
-fn group_by_child<'k, K: AsRef<[u8]>>(branch: Page<'_>, mut keys: &'k [K]) -> Result<Vec<(u64, &'k [K])>> {
+/// Splits `keys` into runs that are never empty, each with the child page that covers it.
+fn group_by_child<'k, K: AsRef<[u8]>>(
+    branch: Page<'_>,
+    mut keys: &'k [K],
+) -> Result<Vec<(PageRef, &'k [K])>> {
     let mut children = Vec::with_capacity(keys.len().min(branch.count));
     let mut next = 0;
     while let Some((first, rest)) = keys.split_first() {

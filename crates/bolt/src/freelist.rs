@@ -7,9 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::checksum;
 use crate::error::{Error, Result};
-use crate::meta::NO_FREELIST;
-use crate::page::{FREELIST_FLAG, PAGE_HEADER_SIZE, Pages, read_u16, read_u32, read_u64, write_header};
+use crate::page::{
+    FREELIST_FLAG, PAGE_HEADER_SIZE, PageRef, Pages, read_u16, read_u32, read_u64, write_header,
+};
 
 /// `count` pages from `start`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,7 +27,7 @@ impl Span {
 }
 
 /// Disjoint, non-adjacent spans, indexed by start and by size for O(log n) lookups.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct FreeSpans {
     by_start: BTreeMap<u64, u64>,
     by_size: BTreeSet<(u64, u64)>,
@@ -103,7 +105,7 @@ struct Pending {
     freed: u64,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Freelist {
     free: FreeSpans,
     /// Spans freed by the last commit and not yet checked against the readers.
@@ -234,9 +236,9 @@ pub(crate) fn encode(spans: &[Span], page: Span, page_size: u32) -> Vec<u8> {
     out
 }
 
-/// Reads the freelist at page `id`. Returns the pages it occupies and the pages it lists.
-pub(crate) fn decode(pages: &Pages, id: u64) -> Result<(Span, FreeSpans)> {
-    assert!(id != NO_FREELIST, "freelist is not in the file");
+/// Reads the freelist at this page. Returns the pages it occupies and the pages it lists.
+pub(crate) fn decode(pages: &Pages, at: PageRef) -> Result<(Span, FreeSpans)> {
+    let id = at.id;
     let corrupt = |what| Error::Corrupt { page: id, what };
     if id < 2 || id >= pages.high_water {
         return Err(corrupt("freelist outside the file"));
@@ -253,6 +255,7 @@ pub(crate) fn decode(pages: &Pages, id: u64) -> Result<(Span, FreeSpans)> {
     }
     pages.mapping.prefetch(offset..span.end() * u64::from(pages.page_size));
     let bytes = pages.mapping.bytes(offset, span.count as usize * page_size);
+    at.crc.map_or(Ok(()), |crc| checksum::verify(id, bytes, crc))?;
     let (count, start) = match read_u16(bytes, 10) {
         0xFFFF => (read_u64(bytes, PAGE_HEADER_SIZE), PAGE_HEADER_SIZE + 8),
         count => (u64::from(count), PAGE_HEADER_SIZE),

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use crate::db::Layout;
 use crate::error::{Error, Result};
 use crate::order::Bounds;
-use crate::page::{Kind, Page};
+use crate::page::{Kind, Page, PageRef};
 use crate::reach::PageSet;
 use crate::read::{Bucket, Entry, ReadTx};
 use crate::read_ahead::ReadAhead;
@@ -59,12 +59,12 @@ impl<'tx> Bucket<'tx> {
         let (pages, taken) = (self.tx.pages(), self.tx.taken_pages()?);
         let (_, LeafIds { depth, .. }) = LeafIds::seek(self, b"")?;
         let mut parents: Vec<Parent<'tx>> = Vec::new();
-        let mut level = vec![self.root_id()];
+        let mut level = vec![PageRef { id: self.root_id(), ..self.root_ref() }];
         for _ in 0..depth {
-            let mut ahead = ReadAhead::new(pages, level.iter().copied());
+            let mut ahead = ReadAhead::new(pages, level.iter().map(|at| at.id));
             let (mut branches, mut children) = (Vec::new(), Vec::new());
-            for (rank, id) in level.iter().enumerate() {
-                let page = page_of_kind(pages, *id, Kind::Branch)?;
+            for (rank, at) in level.iter().enumerate() {
+                let page = page_of_kind(pages, *at, Kind::Branch)?;
                 ahead.enter(&page);
                 branches.push(Parent {
                     page,
@@ -75,7 +75,7 @@ impl<'tx> Bucket<'tx> {
             }
             (parents, level) = (branches, children);
         }
-        let mut leaves: Vec<_> = level.into_iter().zip(0..).collect();
+        let mut leaves: Vec<_> = level.into_iter().map(|at| at.id).zip(0..).collect();
         leaves.sort_unstable_by_key(|(id, _)| *id);
         let allows_buckets =
             self.tx.shared().options.layout == Layout::Nested || self.handle() == self.tx.root().handle();
@@ -104,7 +104,7 @@ impl<'tx> Leaves<'tx> {
     /// Returns the page id of the leaf with this rank.
     pub fn page_id(&self, rank: usize) -> u64 {
         parent_of(&self.parents, rank)
-            .map_or(self.bucket.root_id(), |(parent, index)| parent.page.child(index))
+            .map_or(self.bucket.root_id(), |(parent, index)| parent.page.child(index).id)
     }
 
     /// Checks the leaves with these numbers and visits their entries, each with its leaf's rank, until `visit` breaks.
@@ -117,8 +117,10 @@ impl<'tx> Leaves<'tx> {
         let leaves = numbers.map(|number| self.leaves[number]);
         let mut ahead = ReadAhead::new(pages, leaves.clone().map(|(id, _)| id));
         for (id, rank) in leaves {
-            let is_root = self.parents.is_empty();
-            let leaf = if is_root { self.bucket.root_page()? } else { page_of_kind(pages, id, Kind::Leaf)? };
+            let leaf = match parent_of(&self.parents, rank) {
+                Some((parent, index)) => page_of_kind(pages, parent.page.child(index), Kind::Leaf)?,
+                None => self.bucket.root_page()?,
+            };
             ahead.enter(&leaf);
             let first = self.check(&leaf, rank).map_err(|error| error.on_page(id))?;
             for index in first..leaf.count {

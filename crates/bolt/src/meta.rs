@@ -3,14 +3,17 @@
 //! Layout: page header, then (little-endian) `magic u32 | version u32 | page_size u32 | flags u32 | root u64
 //! | root sequence u64 | freelist u64 | high water u64 | txid u64 | checksum u64`. The checksum is FNV-1a
 //! over the 56 bytes before it. Transaction `t` writes page `t % 2`, so a torn write leaves the previous meta
-//! page intact. bbolt zeroes the rest of the page and never reads it; our [`SIGNATURE`] goes there.
+//! page intact. bbolt zeroes the rest of the page and never reads it; our [`SIGNATURE`] and the [`Seal`]
+//! go there.
 
 use disk::File;
 
 use crate::error::{Error, Result};
 use crate::page::{
-    FREELIST_FLAG, LEAF_FLAG, META_FLAG, PAGE_HEADER_SIZE, read_u16, read_u32, read_u64, write_header,
+    FREELIST_FLAG, LEAF_FLAG, META_FLAG, PAGE_HEADER_SIZE, PageRef, read_u16, read_u32, read_u64,
+    write_header,
 };
+use crate::seal::{SEALED_BYTES, Seal};
 
 pub(crate) const MAGIC: u32 = 0xED0C_DAED;
 pub(crate) const VERSION: u32 = 2;
@@ -25,7 +28,7 @@ const CHECKSUM_AT: usize = PAGE_HEADER_SIZE + 56;
 /// Follows the checksum and marks a commit as Kelson's. A killed etcd may leave a database file that is ahead
 /// of its WAL. Kelson never does, so with a signed file that state means that the WAL has lost entries.
 const SIGNATURE: [u8; 8] = *b"kelson\0\0";
-const SIGNED_BYTES: usize = META_BYTES + SIGNATURE.len();
+pub(crate) const SIGNED_BYTES: usize = META_BYTES + SIGNATURE.len();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Meta {
@@ -40,15 +43,28 @@ pub(crate) struct Meta {
     pub txid: u64,
     /// Whether the page carries [`SIGNATURE`].
     pub is_signed: bool,
+    pub seal: Option<Seal>,
+    /// The page has a seal that cannot be read, so `seal` is `None`.
+    pub is_seal_damaged: bool,
 }
 
-fn fnv1a(bytes: &[u8]) -> u64 {
+pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
     })
 }
 
 impl Meta {
+    pub fn root_ref(&self) -> PageRef {
+        PageRef { id: self.root, crc: self.seal.map(|seal| seal.root_crc) }
+    }
+
+    /// Returns the first page of the freelist, if the list is in the file.
+    pub fn freelist_ref(&self) -> Option<PageRef> {
+        let crc = self.seal.map(|seal| seal.freelist_crc);
+        (self.freelist != NO_FREELIST).then_some(PageRef { id: self.freelist, crc })
+    }
+
     /// Encodes this as meta page `page` (0 or 1).
     pub fn encode(&self, page: u64) -> Vec<u8> {
         assert!(page < 2, "meta page {page}");
@@ -72,10 +88,15 @@ impl Meta {
         if self.is_signed {
             out[META_BYTES..SIGNED_BYTES].copy_from_slice(&SIGNATURE);
         }
+        if let Some(seal) = &self.seal {
+            seal.encode(&mut out);
+        }
         out
     }
 
-    fn decode(bytes: &[u8; SIGNED_BYTES]) -> Result<Option<Meta>> {
+    /// Decodes the start of a meta page. Returns `None` if it is invalid or too short.
+    pub fn decode(bytes: &[u8]) -> Result<Option<Meta>> {
+        let Some(bytes) = bytes.first_chunk::<SEALED_BYTES>() else { return Ok(None) };
         let body = &bytes[PAGE_HEADER_SIZE..];
         let checksum = fnv1a(&bytes[PAGE_HEADER_SIZE..CHECKSUM_AT]);
         if read_u32(body, 0) != MAGIC || read_u64(body, 56) != checksum || read_u16(bytes, 8) != META_FLAG {
@@ -89,6 +110,8 @@ impl Meta {
         if !page_size.is_power_of_two() || !(PAGE_SIZE_MIN..=PAGE_SIZE_MAX).contains(&page_size) {
             return Ok(None);
         }
+        let mut corrected = *bytes;
+        let seal = Seal::decode(&mut corrected);
         Ok(Some(Meta {
             page_size,
             root: read_u64(body, 16),
@@ -96,15 +119,17 @@ impl Meta {
             freelist: read_u64(body, 32),
             high_water: read_u64(body, 40),
             txid: read_u64(body, 48),
-            is_signed: bytes[META_BYTES..] == SIGNATURE,
+            is_signed: corrected[META_BYTES..SIGNED_BYTES] == SIGNATURE,
+            is_seal_damaged: seal.is_err(),
+            seal: seal.ok().flatten(),
         }))
     }
 
     /// Reads the meta page at `offset`; `None` when it is invalid.
-    fn read(file: &dyn File, offset: u64) -> Result<Option<Meta>> {
-        let mut bytes = [0; SIGNED_BYTES];
+    pub fn read(file: &dyn File, offset: u64) -> Result<Option<Meta>> {
+        let mut bytes = [0; SEALED_BYTES];
         let mut filled = 0;
-        while filled < SIGNED_BYTES {
+        while filled < SEALED_BYTES {
             let count = file
                 .read_at(&mut bytes[filled..], offset + filled as u64)
                 .map_err(Error::io("read a meta page"))?;
@@ -121,34 +146,32 @@ impl Meta {
         if is_unborn(file, file_size_bytes)? {
             return Err(Error::Unborn { file_size_bytes });
         }
-        let first = Meta::read(file, 0)?;
-        let second = match first {
-            Some(first) => {
-                Meta::read(file, u64::from(first.page_size))?.filter(|meta| meta.page_size == first.page_size)
-            }
-            None => {
-                let mut found = None;
-                let mut page_size = PAGE_SIZE_MIN;
-                while page_size <= PAGE_SIZE_MAX && found.is_none() {
-                    found =
-                        Meta::read(file, u64::from(page_size))?.filter(|meta| meta.page_size == page_size);
-                    page_size *= 2;
-                }
-                found
-            }
-        };
-        let meta = match (first, second) {
-            (Some(first), Some(second)) if first.txid > second.txid => first,
-            (_, Some(second)) => second,
-            (Some(first), None) => first,
-            (None, None) => return Err(Error::NoMeta { file_size_bytes }),
-        };
-        meta.validate(file_size_bytes)?;
+        let valid = Meta::newest_first(|offset| Meta::read(file, offset))?;
+        let (page, meta) = *valid.first().ok_or(Error::NoMeta { file_size_bytes })?;
+        meta.validate(page, file_size_bytes)?;
         Ok(meta)
     }
 
-    fn validate(&self, file_size_bytes: u64) -> Result<()> {
-        let corrupt = |what| Err(Error::Corrupt { page: self.txid % 2, what });
+    /// Returns the valid meta pages with their page ids. `read` decodes the one at an offset.
+    pub fn newest_first(read: impl Fn(u64) -> Result<Option<Meta>>) -> Result<Vec<(u64, Meta)>> {
+        let first = read(0)?;
+        let mut second = None;
+        let mut page_size = first.map_or(PAGE_SIZE_MIN, |first| first.page_size);
+        while page_size <= first.map_or(PAGE_SIZE_MAX, |first| first.page_size) && second.is_none() {
+            second = read(u64::from(page_size))?.filter(|meta| meta.page_size == page_size);
+            page_size *= 2;
+        }
+        let mut valid: Vec<_> =
+            [(1, second), (0, first)].into_iter().filter_map(|(page, meta)| Some((page, meta?))).collect();
+        valid.sort_by_key(|(_, meta)| std::cmp::Reverse(meta.txid));
+        Ok(valid)
+    }
+
+    pub fn validate(&self, page: u64, file_size_bytes: u64) -> Result<()> {
+        let corrupt = |what| Err(Error::Corrupt { page, what });
+        if self.is_seal_damaged {
+            return corrupt("the seal does not match its checksum");
+        }
         if self.high_water.checked_mul(u64::from(self.page_size)).is_none_or(|size| size > file_size_bytes) {
             return corrupt("the file is shorter than its high-water mark");
         }
@@ -169,8 +192,17 @@ impl Meta {
 pub(crate) fn first_pages(page_size: u32) -> Vec<u8> {
     let mut out = Vec::with_capacity(4 * page_size as usize);
     for txid in 0..2 {
-        let meta =
-            Meta { page_size, root: 3, root_sequence: 0, freelist: 2, high_water: 4, txid, is_signed: false };
+        let meta = Meta {
+            page_size,
+            root: 3,
+            root_sequence: 0,
+            freelist: 2,
+            high_water: 4,
+            txid,
+            is_signed: false,
+            seal: None,
+            is_seal_damaged: false,
+        };
         out.extend_from_slice(&meta.encode(txid));
     }
     for (id, flags) in [(2, FREELIST_FLAG), (3, LEAF_FLAG)] {
@@ -230,16 +262,19 @@ mod tests {
             high_water: 4,
             txid: 9,
             is_signed: true,
+            seal: Some(Seal { position: Default::default(), root_crc: 5, freelist_crc: 6 }),
+            is_seal_damaged: false,
         };
         let page = meta.encode(1);
         assert_eq!(page.len(), 4096);
-        let mut bytes = [0; SIGNED_BYTES];
-        bytes.copy_from_slice(&page[..SIGNED_BYTES]);
+        let mut bytes = [0; SEALED_BYTES];
+        bytes.copy_from_slice(&page[..SEALED_BYTES]);
         assert_eq!(Meta::decode(&bytes).unwrap(), Some(meta));
-        for bit in PAGE_HEADER_SIZE * 8..META_BYTES * 8 {
+        for bit in PAGE_HEADER_SIZE * 8..SEALED_BYTES * 8 {
             let mut flipped = bytes;
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(Meta::decode(&flipped).unwrap(), None, "bit {bit}");
+            let corrected = (bit >= META_BYTES * 8).then_some(meta);
+            assert_eq!(Meta::decode(&flipped).unwrap(), corrected, "bit {bit}");
         }
     }
 }

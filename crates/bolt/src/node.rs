@@ -3,11 +3,16 @@
 use std::ops::Range;
 
 use crate::arena::{Arena, Slice};
+use crate::checksum::{self, ENTRY_BYTES};
 use crate::error::{Error, Result};
 use crate::freelist::Span;
 use crate::page::{
-    BRANCH_FLAG, BUCKET_FLAG, ELEMENT_SIZE, Kind, LEAF_FLAG, PAGE_HEADER_SIZE, Page, write_header,
+    BRANCH_FLAG, BUCKET_FLAG, BucketHeader, ELEMENT_SIZE, Kind, LEAF_FLAG, PAGE_HEADER_SIZE, Page, PageRef,
+    write_header,
 };
+
+/// The size of a branch page without its elements, keys and CRCs.
+const EMPTY_BRANCH_BYTES: usize = PAGE_HEADER_SIZE + checksum::TAG_BYTES;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NodeId(pub u32);
@@ -17,6 +22,8 @@ pub(crate) struct LeafItem {
     pub key: Slice,
     pub value: Slice,
     pub flags: u32,
+    /// For a bucket with pages of its own: the CRC of its root page, if it is known.
+    pub root_crc: Option<u32>,
 }
 
 impl LeafItem {
@@ -28,8 +35,17 @@ impl LeafItem {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Child {
     /// An unmodified page in the file.
-    Page(u64),
+    Page(PageRef),
     Node(NodeId),
+}
+
+impl Child {
+    fn page(self) -> Option<PageRef> {
+        match self {
+            Child::Page(at) => Some(at),
+            Child::Node(_) => None,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -72,6 +88,7 @@ impl Node {
                         key: element.key_ref().into(),
                         value: element.value_ref().into(),
                         flags: element.flags,
+                        root_crc: element.bucket_page.crc,
                     });
                 }
                 Items::Leaf(items)
@@ -90,7 +107,7 @@ impl Node {
         };
         let span = (page.id != 0).then_some(Span { start: page.id, count: 1 + u64::from(page.overflow) });
         let node = Node { span, shrunk: false, items };
-        if node.bytes() > page.size_bytes() {
+        if node.content_bytes(0..node.count()) > page.size_bytes() {
             return Err(page.corrupt("elements overlap"));
         }
         Ok(node)
@@ -125,9 +142,18 @@ impl Node {
             }
     }
 
-    /// Returns the encoded size of a page with the elements in `range`.
-    pub fn bytes_of(&self, range: Range<usize>) -> usize {
+    /// Returns the encoded size of the header and the elements in `range`.
+    pub fn content_bytes(&self, range: Range<usize>) -> usize {
         PAGE_HEADER_SIZE + range.map(|index| self.item_bytes(index)).sum::<usize>()
+    }
+
+    /// Returns the size of a page with the elements in `range`, and with room for the CRCs of its children.
+    pub fn bytes_of(&self, range: Range<usize>) -> usize {
+        let entries = match &self.items {
+            Items::Leaf(items) => items[range.clone()].iter().filter(|item| item.is_bucket()).count(),
+            Items::Branch(_) => range.len(),
+        };
+        self.content_bytes(range) + checksum::table_bytes(entries)
     }
 
     pub fn bytes(&self) -> usize {
@@ -167,9 +193,14 @@ impl Node {
         }
         let mut pieces = Vec::new();
         let mut start = 0;
-        let mut size = PAGE_HEADER_SIZE;
+        // The buckets of a leaf are rare. If their CRCs do not fit, the leaf gets an overflow page.
+        let (empty_bytes, entry_bytes) = match self.kind() {
+            Kind::Branch => (EMPTY_BRANCH_BYTES, ENTRY_BYTES),
+            Kind::Leaf => (PAGE_HEADER_SIZE, 0),
+        };
+        let mut size = empty_bytes;
         for index in 0..count {
-            let item = self.item_bytes(index);
+            let item = self.item_bytes(index) + entry_bytes;
             let joins = match self.kind() {
                 _ if index == start => true,
                 Kind::Branch => index - start < 2 || count - index < 2 || size + item <= threshold_bytes,
@@ -178,12 +209,55 @@ impl Node {
             if !joins {
                 pieces.push(start..index);
                 start = index;
-                size = PAGE_HEADER_SIZE;
+                size = empty_bytes;
             }
             size += item;
         }
         pieces.push(start..count);
         pieces
+    }
+
+    /// Appends the pages `span` with the elements in `range`, padding, and a table of the CRCs that `crc_of` gives for
+    /// the children. Returns the CRC for the parent. If a child has none, there is no table and the result is `None`.
+    pub fn encode_page(
+        &self,
+        arena: &Arena,
+        range: Range<usize>,
+        span: Span,
+        crc_of: impl Fn(PageRef) -> Option<u32>,
+        out: &mut Vec<u8>,
+    ) -> Result<Option<u32>> {
+        let start = out.len();
+        let end = start + span.count as usize * arena.pages().page_size as usize;
+        self.encode(arena, range.clone(), span.start, span.count, out)?;
+        let crcs: Option<Vec<u32>> = match &self.items {
+            Items::Branch(items) => {
+                items[range].iter().map(|item| item.child.page().and_then(&crc_of)).collect()
+            }
+            Items::Leaf(items) => {
+                let root_crc = |item: &LeafItem| match BucketHeader::parse(arena.bytes(item.value)).ok()?.root
+                {
+                    0 => Some(0),
+                    id => crc_of(PageRef { id, crc: item.root_crc }),
+                };
+                items[range].iter().filter(|item| item.is_bucket()).map(root_crc).collect()
+            }
+        };
+        let table_bytes = checksum::table_bytes(crcs.as_ref().map_or(0, Vec::len));
+        assert!(out.len() + table_bytes <= end, "page {} overflows its {}", span.start, span.count);
+        out.resize(end, 0);
+        Ok(crcs.map(|crcs| {
+            checksum::write_table(span.start, &mut out[start..], &crcs);
+            checksum::of(&out[start..])
+        }))
+    }
+
+    /// Returns whether a page with the elements in `range` refers to other pages, or holds inline buckets.
+    pub fn is_parent(&self, range: Range<usize>) -> bool {
+        match &self.items {
+            Items::Branch(_) => true,
+            Items::Leaf(items) => items[range].iter().any(LeafItem::is_bucket),
+        }
     }
 
     /// Appends the page image of the elements in `range`, without padding. Children must be pages.
@@ -223,13 +297,13 @@ impl Node {
             Items::Branch(items) => {
                 for item in &items[range.clone()] {
                     let Child::Page(child) = item.child else { panic!("branch page {id} names {item:?}") };
-                    if child == id {
+                    if child.id == id {
                         // The page was free and in the tree at once.
                         return Err(Error::Corrupt { page: id, what: "page would be its own child" });
                     }
                     out.extend_from_slice(&((data - element) as u32).to_le_bytes());
                     out.extend_from_slice(&(item.key.len() as u32).to_le_bytes());
-                    out.extend_from_slice(&child.to_le_bytes());
+                    out.extend_from_slice(&child.id.to_le_bytes());
                     data += item.key.len();
                     element += ELEMENT_SIZE;
                 }

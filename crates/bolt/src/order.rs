@@ -6,8 +6,8 @@ use crate::page::Page;
 /// The range of keys that the branches above a page allow: `low` is inclusive, `high` is exclusive.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Bounds<'tx> {
-    low: &'tx [u8],
-    high: Option<&'tx [u8]>,
+    pub low: &'tx [u8],
+    pub high: Option<&'tx [u8]>,
 }
 
 impl<'tx> Bounds<'tx> {

@@ -5,7 +5,8 @@
 //! - branch element: `pos u32 | ksize u32 | child u64`
 //! - leaf element: `flags u32 | pos u32 | ksize u32 | vsize u32`, the value follows its key
 //!
-//! `pos` is relative to the element. A damaged page yields [`Error::Corrupt`]; it never causes a panic or a
+//! `pos` is relative to the element. The last bytes may hold the CRCs of the children ([`crate::checksum`]).
+//! A damaged page yields [`Error::Corrupt`]; it never causes a panic or a
 //! read from another page.
 
 use std::cmp::Ordering;
@@ -13,6 +14,8 @@ use std::sync::Arc;
 
 use disk::Mapping;
 
+use crate::checked::{CheckedPages, Checks};
+use crate::checksum::{self, ENTRY_BYTES};
 use crate::error::{Error, Result};
 
 pub(crate) const PAGE_HEADER_SIZE: usize = 16;
@@ -68,6 +71,20 @@ pub struct ValueRef {
     pub len: u32,
 }
 
+/// A page's id, and the CRC that its parent stores for it, if any.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PageRef {
+    pub id: u64,
+    pub crc: Option<u32>,
+}
+
+impl PageRef {
+    /// Refers to a page without its CRC, so reading it checks only its header.
+    pub fn unchecked(id: u64) -> PageRef {
+        PageRef { id, crc: None }
+    }
+}
+
 /// A leaf or branch page, including its overflow pages.
 #[derive(Clone, Copy)]
 pub(crate) struct Page<'a> {
@@ -76,6 +93,10 @@ pub(crate) struct Page<'a> {
     pub kind: Kind,
     pub count: usize,
     pub overflow: u32,
+    /// The CRC that the page was reached with.
+    crc: Option<u32>,
+    /// Whether this is a branch that stores the CRCs of its children.
+    has_child_crcs: bool,
     bytes: &'a [u8],
     /// Where `bytes` begins in the file.
     offset: u64,
@@ -88,6 +109,8 @@ pub(crate) struct LeafElement<'a> {
     pub value: &'a [u8],
     /// Where the key begins in the file; the value follows it.
     pub key_offset: u64,
+    /// For a bucket: its root page or, if it is inline, the page of this element.
+    pub bucket_page: PageRef,
 }
 
 impl LeafElement<'_> {
@@ -106,7 +129,8 @@ impl LeafElement<'_> {
 
 impl<'a> Page<'a> {
     /// Validates the header. `bytes` includes the overflow pages and starts at file offset `offset`.
-    fn parse(id: u64, bytes: &'a [u8], offset: u64) -> Result<Page<'a>> {
+    pub fn parse(at: PageRef, bytes: &'a [u8], offset: u64) -> Result<Page<'a>> {
+        let PageRef { id, crc } = at;
         let corrupt = |what| Error::Corrupt { page: id, what };
         if bytes.len() < PAGE_HEADER_SIZE {
             return Err(corrupt("page is shorter than its header"));
@@ -129,7 +153,58 @@ impl<'a> Page<'a> {
             return Err(corrupt("branch page without children"));
         }
         let overflow = if is_inline { 0 } else { read_u32(bytes, 12) };
-        Ok(Page { id, kind, count, overflow, bytes, offset })
+        let mut page = Page { id, kind, count, overflow, crc, has_child_crcs: false, bytes, offset };
+        page.has_child_crcs = kind == Kind::Branch && page.has_table(count)?;
+        Ok(page)
+    }
+
+    /// Returns whether the page ends in a table of this many CRCs. A page that has a CRC always does, so that
+    /// no damage can turn the checks off.
+    fn has_table(&self, entries: usize) -> Result<bool> {
+        if self.crc.is_some() {
+            let needed_bytes = PAGE_HEADER_SIZE + self.count * ELEMENT_SIZE + checksum::table_bytes(entries);
+            return match needed_bytes <= self.bytes.len() {
+                true => Ok(true),
+                false => Err(self.corrupt("no room for the checksums of the children")),
+            };
+        }
+        // The content ends with the last element's key, or with its value in a leaf.
+        let last = PAGE_HEADER_SIZE + (self.count - 1) * ELEMENT_SIZE;
+        let sizes = match self.kind {
+            Kind::Branch => last..last + 8,
+            Kind::Leaf => last + 4..last + 16,
+        };
+        let end = last + sizes.step_by(4).map(|at| read_u32(self.bytes, at) as usize).sum::<usize>();
+        let padding = self.bytes.get(end..).unwrap_or_default();
+        Ok(self.id != 0 && checksum::ends_in_table(self.id, padding, entries))
+    }
+
+    fn table_entry(&self, index: usize, entries: usize) -> u32 {
+        read_u32(self.bytes, self.bytes.len() - checksum::table_bytes(entries) + index * ENTRY_BYTES)
+    }
+
+    /// Returns the number of entries that the page's table has, or would have.
+    pub fn table_entries(&self) -> usize {
+        match self.kind {
+            Kind::Branch => self.count,
+            Kind::Leaf => (0..self.count).filter(|index| self.is_bucket(*index)).count(),
+        }
+    }
+
+    /// Returns whether the page has a table or needs none, so that its parent may store its CRC.
+    pub fn covers_its_children(&self) -> Result<bool> {
+        match self.table_entries() {
+            0 => Ok(true),
+            entries => self.has_table(entries),
+        }
+    }
+
+    pub fn to_ref(self) -> PageRef {
+        PageRef { id: self.id, crc: self.crc }
+    }
+
+    pub fn compute_crc(&self) -> u32 {
+        checksum::of(self.bytes)
     }
 
     /// Parses the page inside an inline bucket's value, which starts at file offset `value_offset`.
@@ -137,7 +212,7 @@ impl<'a> Page<'a> {
         let bytes = value
             .get(BUCKET_HEADER_SIZE..)
             .ok_or(Error::Corrupt { page: 0, what: "bucket value is shorter than its header" })?;
-        let page = Page::parse(0, bytes, value_offset + BUCKET_HEADER_SIZE as u64)?;
+        let page = Page::parse(PageRef::unchecked(0), bytes, value_offset + BUCKET_HEADER_SIZE as u64)?;
         if page.kind != Kind::Leaf {
             return Err(Error::Corrupt { page: 0, what: "inline bucket is not a leaf" });
         }
@@ -164,9 +239,12 @@ impl<'a> Page<'a> {
         self.bytes.get(start..start + size).ok_or_else(|| self.corrupt("key outside its page"))
     }
 
-    pub fn child(&self, index: usize) -> u64 {
+    pub fn child(&self, index: usize) -> PageRef {
         assert!(index < self.count, "element {index} of {} on page {}", self.count, self.id);
-        read_u64(self.bytes, PAGE_HEADER_SIZE + index * ELEMENT_SIZE + 8)
+        PageRef {
+            id: read_u64(self.bytes, PAGE_HEADER_SIZE + index * ELEMENT_SIZE + 8),
+            crc: self.has_child_crcs.then(|| self.table_entry(index, self.count)),
+        }
     }
 
     /// Returns the location of a key in the file.
@@ -197,7 +275,20 @@ impl<'a> Page<'a> {
             return Err(self.corrupt("key or value outside its page"));
         };
         let flags = read_u32(self.bytes, element);
-        Ok(LeafElement { flags, key, value, key_offset: self.offset + start as u64 })
+        let bucket_page =
+            if flags & BUCKET_FLAG == 0 { self.to_ref() } else { self.bucket_page(index, value)? };
+        Ok(LeafElement { flags, key, value, key_offset: self.offset + start as u64, bucket_page })
+    }
+
+    /// Returns [`LeafElement::bucket_page`] for the bucket at `index`.
+    #[cold]
+    fn bucket_page(&self, index: usize, value: &[u8]) -> Result<PageRef> {
+        let Ok(BucketHeader { root: id @ 1.., .. }) = BucketHeader::parse(value) else {
+            return Ok(self.to_ref());
+        };
+        let (rank, entries) =
+            ((0..index).filter(|index| self.is_bucket(*index)).count(), self.table_entries());
+        Ok(PageRef { id, crc: self.has_table(entries)?.then(|| self.table_entry(rank, entries)) })
     }
 
     /// Returns the index of the first key that is at least `key`, and whether it equals `key`.
@@ -220,7 +311,7 @@ impl<'a> Page<'a> {
         Ok(if exact { index } else { index.saturating_sub(1) })
     }
 
-    /// Returns the size of the page's content, without padding.
+    /// Returns the size of the page's content and of a table for it, without padding.
     pub fn used_bytes(&self) -> Result<usize> {
         let mut used = PAGE_HEADER_SIZE + self.count * ELEMENT_SIZE;
         for index in 0..self.count {
@@ -232,7 +323,7 @@ impl<'a> Page<'a> {
                 }
             };
         }
-        Ok(used)
+        Ok(used + checksum::table_bytes(self.table_entries()))
     }
 }
 
@@ -243,11 +334,39 @@ pub(crate) struct Pages {
     pub page_size: u32,
     /// First page id that is not in use. `high_water * page_size` never exceeds the file.
     pub high_water: u64,
+    pub checked: Arc<CheckedPages>,
+    pub checks: Checks,
 }
 
 impl Pages {
-    /// Returns page `id`. Fails unless it is a leaf or branch below the high-water mark.
-    pub fn page(&self, id: u64) -> Result<Page<'_>> {
+    /// Returns a page. Fails unless it is a leaf or branch below the high-water mark that matches its CRC.
+    pub fn page(&self, at: PageRef) -> Result<Page<'_>> {
+        let bytes = self.span(at.id)?;
+        if let Some(crc) = at.crc.filter(|_| self.is_check_due(at)) {
+            self.verify(at.id, bytes, crc)?;
+            if self.checks == Checks::UnlessRecent {
+                self.checked.insert(at.id);
+            }
+        }
+        Page::parse(at, bytes, at.id * u64::from(self.page_size))
+    }
+
+    /// Returns whether [`Pages::page`] would read all of the page to compute its CRC.
+    pub fn is_check_due(&self, at: PageRef) -> bool {
+        at.crc.is_some() && (self.checks == Checks::Always || !self.checked.contains(at.id))
+    }
+
+    /// Checks a page again after bytes were copied from it. The kernel may have reloaded it since the first check.
+    pub fn recheck(&self, at: PageRef) -> Result<()> {
+        at.crc.map_or(Ok(()), |crc| self.verify(at.id, self.span(at.id)?, crc))
+    }
+
+    fn verify(&self, id: u64, bytes: &[u8], crc: u32) -> Result<()> {
+        checksum::verify(id, bytes, crc).inspect_err(|_| self.checked.remove(id))
+    }
+
+    /// Returns the bytes of page `id` and its overflow pages.
+    fn span(&self, id: u64) -> Result<&[u8]> {
         if id < 2 || id >= self.high_water {
             return Err(Error::Corrupt { page: id, what: "reference outside the file" });
         }
@@ -256,12 +375,12 @@ impl Pages {
         let first = self.mapping.bytes(offset, page_size);
         let overflow = read_u32(first, 12);
         if overflow == 0 {
-            return Page::parse(id, first, offset);
+            return Ok(first);
         }
         if u64::from(overflow) >= self.high_water - id {
             return Err(Error::Corrupt { page: id, what: "page reaches beyond the file" });
         }
-        Page::parse(id, self.mapping.bytes(offset, (1 + overflow as usize) * page_size), offset)
+        Ok(self.mapping.bytes(offset, (1 + overflow as usize) * page_size))
     }
 
     /// Prefetches the header and the first elements of page `id`, if the file has that page.
@@ -269,6 +388,14 @@ impl Pages {
         if id < self.high_water {
             let offset = id * u64::from(self.page_size);
             disk::prefetch_cache_lines(self.mapping.bytes(offset, PAGE_HEADER_SIZE + 7 * ELEMENT_SIZE));
+        }
+    }
+
+    /// Prefetches all of page `id` without its overflow pages, if the file has that page.
+    pub fn prefetch_page(&self, id: u64) {
+        if id < self.high_water {
+            let offset = id * u64::from(self.page_size);
+            disk::prefetch_cache_lines(self.mapping.bytes(offset, self.page_size as usize));
         }
     }
 

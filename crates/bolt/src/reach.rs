@@ -8,9 +8,9 @@
 use crate::db::Layout;
 use crate::error::{Error, Result};
 use crate::freelist::{self, FreeSpans, Span};
-use crate::meta::{Meta, NO_FREELIST};
+use crate::meta::Meta;
 use crate::order::Bounds;
-use crate::page::{BucketHeader, DEPTH_MAX, Kind, Page, Pages};
+use crate::page::{BucketHeader, DEPTH_MAX, Kind, Page, PageRef, Pages};
 use crate::read_ahead::ReadAhead;
 use crate::scan::page_of_kind;
 
@@ -68,7 +68,7 @@ pub(crate) fn free_pages(pages: &Pages, meta: &Meta, layout: Layout) -> Result<(
         }
         stored => stored,
     };
-    let mut walk = Walk::run(pages, meta.root, layout)?;
+    let mut walk = Walk::run(pages, meta.root_ref(), layout)?;
     if let Some((span, free)) = stored.filter(|(span, free)| walk.agrees_with(*span, free)) {
         return Ok((Some(span), free));
     }
@@ -79,7 +79,7 @@ pub(crate) fn free_pages(pages: &Pages, meta: &Meta, layout: Layout) -> Result<(
 /// Checks all branch pages. Returns the pages that the overflow of a leaf must not reach into: those that are
 /// referenced or listed as free. The set is empty for a nested file, because this call checks its leaves too.
 pub(crate) fn taken_pages(pages: &Pages, meta: &Meta, layout: Layout) -> Result<PageSet> {
-    let mut walk = Walk::run(pages, meta.root, layout)?;
+    let mut walk = Walk::run(pages, meta.root_ref(), layout)?;
     if layout == Layout::Nested {
         return Ok(PageSet::new(0));
     }
@@ -91,8 +91,15 @@ pub(crate) fn taken_pages(pages: &Pages, meta: &Meta, layout: Layout) -> Result<
     Ok(walk.used)
 }
 
-fn stored_freelist(pages: &Pages, meta: &Meta) -> Option<(Span, FreeSpans)> {
-    (meta.freelist != NO_FREELIST).then(|| freelist::decode(pages, meta.freelist).ok()).flatten()
+/// Checks all branch pages. Returns the id and the CRC of each page of the tree that has one, in no order.
+pub(crate) fn stored_crcs(pages: &Pages, meta: &Meta, layout: Layout) -> Result<Vec<(u64, u32)>> {
+    let walk = Walk { crcs: Some(Vec::new()), ..Walk::new(pages) };
+    Ok(walk.visit_all(meta.root_ref(), layout)?.crcs.unwrap_or_default())
+}
+
+/// Returns the stored freelist, unless it is missing or damaged.
+pub(crate) fn stored_freelist(pages: &Pages, meta: &Meta) -> Option<(Span, FreeSpans)> {
+    freelist::decode(pages, meta.freelist_ref()?).ok()
 }
 
 /// Returns the pages of a stored freelist, and those that it lists.
@@ -105,14 +112,24 @@ struct Walk<'a> {
     used: PageSet,
     /// The leaves that were not read. Only their first pages are in `used`.
     unread: Vec<u64>,
+    /// Collects the result of [`stored_crcs`], if that is wanted.
+    crcs: Option<Vec<(u64, u32)>>,
 }
 
 /// The pages of one level of a tree.
-type Level<'a> = Vec<(u64, Bounds<'a>)>;
+type Level<'a> = Vec<(PageRef, Bounds<'a>)>;
 
 impl<'a> Walk<'a> {
-    fn run(pages: &'a Pages, root: u64, layout: Layout) -> Result<Walk<'a>> {
-        let mut walk = Walk { pages, used: PageSet::new(pages.high_water), unread: Vec::new() };
+    fn new(pages: &'a Pages) -> Walk<'a> {
+        Walk { pages, used: PageSet::new(pages.high_water), unread: Vec::new(), crcs: None }
+    }
+
+    fn run(pages: &'a Pages, root: PageRef, layout: Layout) -> Result<Walk<'a>> {
+        Walk::new(pages).visit_all(root, layout)
+    }
+
+    fn visit_all(self, root: PageRef, layout: Layout) -> Result<Walk<'a>> {
+        let mut walk = self;
         let mut roots = walk.trees(&[root])?;
         if layout == Layout::Flat {
             roots.into_iter().try_for_each(|root| walk.branches(root))?;
@@ -122,7 +139,7 @@ impl<'a> Walk<'a> {
             roots = walk.trees(&roots)?;
         }
         match roots.first() {
-            Some(&page) => Err(Error::Corrupt { page, what: "buckets nested too deeply" }),
+            Some(root) => Err(Error::Corrupt { page: root.id, what: "buckets nested too deeply" }),
             None => Ok(walk),
         }
     }
@@ -137,35 +154,48 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
+    fn note_crc(&mut self, at: PageRef) {
+        if let (Some(crcs), Some(crc)) = (&mut self.crcs, at.crc) {
+            crcs.push((at.id, crc));
+        }
+    }
+
+    fn mark_unread(&mut self, leaf: PageRef) -> Result<()> {
+        self.note_crc(leaf);
+        self.unread.push(leaf.id);
+        self.mark(leaf.id)
+    }
+
     /// Reads, checks and marks the pages of a level. Marking a page before following its children detects cycles.
     fn read(
         &mut self,
         mut level: Level<'a>,
         mut visit: impl FnMut(&mut Self, Page<'a>, Bounds<'a>) -> Result<()>,
     ) -> Result<()> {
-        level.sort_unstable_by_key(|(id, _)| *id);
-        let mut ahead = ReadAhead::new(self.pages, level.iter().map(|(id, _)| *id));
-        for &(id, bounds) in &level {
-            let page = self.pages.page(id)?;
+        level.sort_unstable_by_key(|(at, _)| at.id);
+        let mut ahead = ReadAhead::new(self.pages, level.iter().map(|(at, _)| at.id));
+        for &(at, bounds) in &level {
+            let page = self.pages.page(at)?;
             ahead.enter(&page);
-            (id..=id + u64::from(page.overflow)).try_for_each(|used| self.mark(used))?;
+            self.note_crc(at);
+            (at.id..=at.id + u64::from(page.overflow)).try_for_each(|used| self.mark(used))?;
             bounds.check(&page)?;
             visit(self, page, bounds)?;
         }
         Ok(())
     }
 
-    /// Returns a child's id, or an error that names the branch if the file has no such page.
-    fn child(&self, branch: &Page<'a>, index: usize) -> Result<u64> {
-        let id = branch.child(index);
-        if !(2..self.pages.high_water).contains(&id) {
+    /// Returns a child, or an error that names the branch if the file has no such page.
+    fn child(&self, branch: &Page<'a>, index: usize) -> Result<PageRef> {
+        let child = branch.child(index);
+        if !(2..self.pages.high_water).contains(&child.id) {
             return Err(branch.corrupt("a child lies outside the file"));
         }
-        Ok(id)
+        Ok(child)
     }
 
     /// Reads and marks every page below `roots`. Returns the roots of the nested buckets.
-    fn trees(&mut self, roots: &[u64]) -> Result<Vec<u64>> {
+    fn trees(&mut self, roots: &[PageRef]) -> Result<Vec<PageRef>> {
         let mut buckets = Vec::new();
         let mut level: Level<'a> = roots.iter().map(|root| (*root, Bounds::default())).collect();
         while !level.is_empty() {
@@ -176,9 +206,10 @@ impl<'a> Walk<'a> {
                             level.push((walk.child(&page, index)?, bounds.of_child(&page, index)?))
                         }
                         Kind::Leaf if page.is_bucket(index) => {
-                            let header = BucketHeader::parse(page.leaf(index)?.value);
+                            let element = page.leaf(index)?;
+                            let header = BucketHeader::parse(element.value);
                             let root = header.map_err(|error| error.on_page(page.id))?.root;
-                            buckets.extend((root != 0).then_some(root));
+                            buckets.extend((root != 0).then_some(element.bucket_page));
                         }
                         Kind::Leaf => {}
                     }
@@ -190,15 +221,17 @@ impl<'a> Walk<'a> {
     }
 
     /// Marks the tree below `root` by its branch pages alone. All leaves of a tree are equally deep.
-    fn branches(&mut self, root: u64) -> Result<()> {
-        if self.pages.page(root)?.kind == Kind::Leaf {
-            self.unread.push(root);
-            return self.mark(root);
+    fn branches(&mut self, root: PageRef) -> Result<()> {
+        // The CRC of a leaf is left to its reader, which checks it anyway.
+        let kind_of =
+            |pages: &Pages, at: PageRef| pages.page(PageRef::unchecked(at.id)).map(|page| page.kind);
+        if kind_of(self.pages, root)? == Kind::Leaf {
+            return self.mark_unread(root);
         }
         let mut level = vec![(root, Bounds::default())];
         while let Some(&(first, _)) = level.first() {
             let first = page_of_kind(self.pages, first, Kind::Branch)?;
-            let kind_below = self.pages.page(self.child(&first, 0)?)?.kind;
+            let kind_below = kind_of(self.pages, self.child(&first, 0)?)?;
             self.read(std::mem::take(&mut level), |walk, page, bounds| {
                 if page.kind == Kind::Leaf {
                     return Err(page.corrupt("leaf among branch pages"));
@@ -208,8 +241,7 @@ impl<'a> Walk<'a> {
                     if kind_below == Kind::Branch {
                         level.push((child, bounds.of_child(&page, index)?));
                     } else {
-                        walk.mark(child)?;
-                        walk.unread.push(child);
+                        walk.mark_unread(child)?;
                     }
                 }
                 Ok(())
@@ -225,7 +257,7 @@ impl<'a> Walk<'a> {
         let mut ahead = ReadAhead::new(self.pages, leaves.iter().copied());
         for &leaf in &leaves {
             ahead.advance(u64::from(self.pages.page_size));
-            let page = page_of_kind(self.pages, leaf, Kind::Leaf)?;
+            let page = page_of_kind(self.pages, PageRef::unchecked(leaf), Kind::Leaf)?;
             (leaf + 1..=leaf + u64::from(page.overflow)).try_for_each(|used| self.mark(used))?;
         }
         Ok(())

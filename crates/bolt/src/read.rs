@@ -2,23 +2,28 @@
 
 use std::sync::{Arc, OnceLock};
 
+use crate::checked::Checks;
 use crate::cursor::Cursor;
 use crate::db::Shared;
 use crate::error::{Error, Result};
 use crate::meta::Meta;
-use crate::page::{BucketHeader, DEPTH_MAX, Kind, LeafElement, Page, Pages, ValueRef};
+use crate::page::{BucketHeader, DEPTH_MAX, Kind, LeafElement, Page, PageRef, Pages, ValueRef};
 use crate::reach::{self, PageSet};
+use crate::seal::Seal;
 
 /// A consistent snapshot. Clones share it; the pages it sees are not reused before the last is dropped.
 #[derive(Clone)]
 pub struct ReadTx {
     inner: Arc<Inner>,
+    checks: Checks,
 }
 
 struct Inner {
     shared: Arc<Shared>,
     meta: Meta,
     pages: Pages,
+    /// The same pages with [`Checks::UnlessRecent`].
+    recent_pages: Pages,
     taken: OnceLock<Result<PageSet>>,
 }
 
@@ -32,7 +37,19 @@ impl ReadTx {
     /// Creates the transaction. The caller must have registered `meta.txid` as a reader.
     pub(crate) fn new(shared: Arc<Shared>, meta: Meta) -> ReadTx {
         let pages = shared.pages(&meta);
-        ReadTx { inner: Arc::new(Inner { shared, meta, pages, taken: OnceLock::new() }) }
+        let recent_pages = Pages { checks: Checks::UnlessRecent, ..pages.clone() };
+        let inner = Arc::new(Inner { shared, meta, pages, recent_pages, taken: OnceLock::new() });
+        ReadTx { inner, checks: Checks::Always }
+    }
+
+    /// Returns a clone that makes these checks. Handles and locations are valid in both.
+    pub fn with_checks(&self, checks: Checks) -> ReadTx {
+        ReadTx { inner: self.inner.clone(), checks }
+    }
+
+    /// Returns the commit's seal, or `None` if some pages may have no CRC.
+    pub fn seal(&self) -> Option<Seal> {
+        self.inner.meta.seal
     }
 
     pub(crate) fn meta(&self) -> &Meta {
@@ -40,7 +57,10 @@ impl ReadTx {
     }
 
     pub(crate) fn pages(&self) -> &Pages {
-        &self.inner.pages
+        match self.checks {
+            Checks::Always => &self.inner.pages,
+            Checks::UnlessRecent => &self.inner.recent_pages,
+        }
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
@@ -49,7 +69,7 @@ impl ReadTx {
 
     /// Returns the result of [`reach::taken_pages`], which only the first call computes.
     pub(crate) fn taken_pages(&self) -> Result<&PageSet> {
-        let Inner { shared, meta, pages, taken } = &*self.inner;
+        let Inner { shared, meta, pages, taken, .. } = &*self.inner;
         taken
             .get_or_init(|| reach::taken_pages(pages, meta, shared.options.layout))
             .as_ref()
@@ -77,7 +97,7 @@ impl ReadTx {
     /// Returns the bucket that holds the top-level buckets.
     pub fn root(&self) -> Bucket<'_> {
         let meta = &self.inner.meta;
-        let handle = BucketHandle { root: Root::Page(meta.root), sequence: meta.root_sequence };
+        let handle = BucketHandle { root: Root::Page(meta.root_ref()), sequence: meta.root_sequence };
         Bucket { tx: self, handle }
     }
 
@@ -92,7 +112,7 @@ impl ReadTx {
     }
 
     /// Returns the bytes of `range`, which must come from this transaction. Panics if it exceeds
-    /// [`ReadTx::size`].
+    /// [`ReadTx::size`]. Their page is not checked again; another lookup does that.
     pub fn bytes(&self, range: ValueRef) -> &[u8] {
         self.inner.pages.bytes(range)
     }
@@ -100,9 +120,9 @@ impl ReadTx {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Root {
-    Page(u64),
-    /// The whole value of the bucket's element.
-    Inline(ValueRef),
+    Page(PageRef),
+    /// The whole value of the bucket's element, and the page that holds it.
+    Inline(ValueRef, PageRef),
 }
 
 /// The location of a bucket. Valid only in the transaction that returned it.
@@ -116,8 +136,8 @@ impl BucketHandle {
     pub(crate) fn from_element(element: &LeafElement<'_>) -> Result<BucketHandle> {
         let header = BucketHeader::parse(element.value)?;
         let root = match header.root {
-            0 => Root::Inline(element.value_ref()),
-            page => Root::Page(page),
+            0 => Root::Inline(element.value_ref(), element.bucket_page),
+            _ => Root::Page(element.bucket_page),
         };
         Ok(BucketHandle { root, sequence: header.sequence })
     }
@@ -141,17 +161,29 @@ impl<'tx> Bucket<'tx> {
 
     pub(crate) fn root_page(&self) -> Result<Page<'tx>> {
         match self.handle.root {
-            Root::Page(id) => self.tx.pages().page(id),
-            Root::Inline(value) => Page::inline(self.tx.bytes(value), value.offset)
-                .map_err(|error| error.on_page(self.root_id())),
+            Root::Page(at) => self.tx.pages().page(at),
+            Root::Inline(value, holder) => {
+                if holder.crc.is_some() {
+                    self.tx.pages().page(holder)?;
+                }
+                Page::inline(self.tx.bytes(value), value.offset)
+                    .map_err(|error| error.on_page(self.root_id()))
+            }
         }
     }
 
     /// Returns the id of the root page or, for an inline bucket, of the page in which it lies.
     pub(crate) fn root_id(&self) -> u64 {
         match self.handle.root {
-            Root::Page(id) => id,
-            Root::Inline(value) => value.offset / u64::from(self.tx.page_size()),
+            Root::Page(at) => at.id,
+            Root::Inline(value, _) => value.offset / u64::from(self.tx.page_size()),
+        }
+    }
+
+    /// Returns the page whose CRC covers the bucket's root.
+    pub(crate) fn root_ref(&self) -> PageRef {
+        match self.handle.root {
+            Root::Page(at) | Root::Inline(_, at) => at,
         }
     }
 

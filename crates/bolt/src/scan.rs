@@ -1,7 +1,7 @@
 //! Long walks over a bucket in key order, with read-ahead.
 
 use crate::error::{Error, Result};
-use crate::page::{DEPTH_MAX, Kind, Page, Pages};
+use crate::page::{DEPTH_MAX, Kind, Page, PageRef, Pages};
 use crate::read::{Bucket, Entry};
 use crate::read_ahead::{ReadAhead, byte_ranges};
 
@@ -38,7 +38,7 @@ impl<'tx> LeafIds<'tx> {
         Ok((page, LeafIds { pages, path, depth, followed: depth as u64, prefetched_parent: 0 }))
     }
 
-    fn try_next(&mut self) -> Result<Option<u64>> {
+    fn try_next(&mut self) -> Result<Option<PageRef>> {
         while let Some((page, index)) = self.path.last_mut() {
             if *index == page.count {
                 self.path.pop();
@@ -49,13 +49,13 @@ impl<'tx> LeafIds<'tx> {
             *index += 1;
             self.followed += 1;
             if self.followed > self.pages.high_water {
-                return Err(referenced_twice(child));
+                return Err(referenced_twice(child.id));
             }
             if self.path.len() == self.depth {
                 return Ok(Some(child));
             }
             if std::mem::replace(&mut self.prefetched_parent, parent.id) != parent.id {
-                prefetch(self.pages, (at..parent.count).map(|index| parent.child(index)).collect());
+                prefetch(self.pages, (at..parent.count).map(|index| parent.child(index).id).collect());
             }
             let branch = page_of_kind(self.pages, child, Kind::Branch)?;
             self.path.push((branch, 0));
@@ -69,7 +69,7 @@ impl Iterator for LeafIds<'_> {
     type Item = u64;
 
     fn next(&mut self) -> Option<u64> {
-        self.try_next().ok().flatten()
+        self.try_next().ok().flatten().map(|leaf| leaf.id)
     }
 }
 
@@ -83,8 +83,8 @@ pub(crate) fn first_index(page: &Page<'_>, from: &[u8]) -> Result<usize> {
     }
 }
 
-pub(crate) fn page_of_kind(pages: &Pages, id: u64, kind: Kind) -> Result<Page<'_>> {
-    let page = pages.page(id)?;
+pub(crate) fn page_of_kind(pages: &Pages, at: PageRef, kind: Kind) -> Result<Page<'_>> {
+    let page = pages.page(at)?;
     match (kind, page.kind) {
         (Kind::Branch, Kind::Leaf) => Err(page.corrupt("leaf among branch pages")),
         (Kind::Leaf, Kind::Branch) => Err(page.corrupt("branch among leaf pages")),
@@ -125,8 +125,8 @@ impl<'tx> Bucket<'tx> {
         let Some((root, _)) = path.first() else { return Ok(()) };
         let leaf_of = |key| {
             (0..depth).try_fold(root.id, |id, _| {
-                let branch = page_of_kind(pages, id, Kind::Branch)?;
-                Ok(branch.child(branch.child_index(key)?))
+                let branch = page_of_kind(pages, PageRef::unchecked(id), Kind::Branch)?;
+                Ok(branch.child(branch.child_index(key)?).id)
             })
         };
         prefetch(pages, keys.into_iter().map(leaf_of).collect::<Result<_>>()?);
@@ -139,8 +139,8 @@ impl<'tx> Scan<'tx> {
     #[inline]
     pub fn next_entry(&mut self) -> Result<Option<Entry<'tx>>> {
         while self.index == self.leaf.count {
-            let Some(id) = self.leaves.try_next()? else { return Ok(None) };
-            self.leaf = page_of_kind(self.leaves.pages, id, Kind::Leaf)?;
+            let Some(at) = self.leaves.try_next()? else { return Ok(None) };
+            self.leaf = page_of_kind(self.leaves.pages, at, Kind::Leaf)?;
             self.index = 0;
             self.ahead.enter(&self.leaf);
         }
@@ -148,9 +148,9 @@ impl<'tx> Scan<'tx> {
         Ok(Some(Entry::new(self.leaf.leaf(self.index - 1)?)))
     }
 
-    /// Returns the id of the leaf that holds the last entry.
-    pub(crate) fn page_id(&self) -> u64 {
-        self.leaf.id
+    /// Returns the leaf that holds the last entry.
+    pub(crate) fn leaf(&self) -> PageRef {
+        self.leaf.to_ref()
     }
 
     /// Returns the number of pages entered, not counting the root.

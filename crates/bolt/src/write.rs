@@ -1,6 +1,7 @@
 //! Write transactions. Changes are buffered in in-memory copies of the modified pages.
 
 mod commit;
+mod sealing;
 
 pub use commit::CommitPhase;
 
@@ -17,8 +18,9 @@ use crate::meta::Meta;
 use crate::node::{BranchItem, Child, Items, LeafItem, Node, NodeId};
 use crate::page::{
     BUCKET_FLAG, BUCKET_HEADER_SIZE, BucketHeader, DEPTH_MAX, Kind, LEAF_FLAG, PAGE_HEADER_SIZE, Page,
-    write_header,
+    PageRef, write_header,
 };
+use crate::seal::Position;
 use crate::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 
 const FILL_PERCENT_DEFAULT: f64 = 0.5;
@@ -36,7 +38,7 @@ impl BucketId {
 
 #[derive(Clone, Copy, Debug)]
 enum WriteRoot {
-    Page(u64),
+    Page(PageRef),
     /// The whole value of an inline bucket's element.
     Inline(Slice),
     Node(NodeId),
@@ -45,8 +47,8 @@ enum WriteRoot {
 struct WriteBucket {
     root: WriteRoot,
     sequence: u64,
-    /// The sequence changed, so the header must be written even when nothing else did.
-    sequence_changed: bool,
+    /// The sequence or the root's CRC changed, so the bucket's element must be written even when nothing else did.
+    is_header_changed: bool,
     fill_percent: f64,
     /// Nested buckets that were opened in this transaction.
     opened: BTreeMap<Vec<u8>, BucketId>,
@@ -58,7 +60,7 @@ impl WriteBucket {
         WriteBucket {
             root,
             sequence,
-            sequence_changed: false,
+            is_header_changed: false,
             fill_percent: FILL_PERCENT_DEFAULT,
             opened: BTreeMap::new(),
             deleted: false,
@@ -79,12 +81,15 @@ pub struct WriteTx {
     freed: Vec<Span>,
     /// Pages read while deleting buckets. More than the file holds means that the tree is corrupt.
     walked: u64,
+    /// The pages that nodes were read from. Their bytes are only copied at the commit, which checks them again.
+    sources: Vec<PageRef>,
+    position: Position,
 }
 
 impl WriteTx {
     pub(crate) fn new(shared: Arc<Shared>, writer: ArcMutexGuard<RawMutex, Writer>, base: Meta) -> WriteTx {
         let arena = Arena::new(shared.pages(&base));
-        let root = WriteBucket::new(WriteRoot::Page(base.root), base.root_sequence);
+        let root = WriteBucket::new(WriteRoot::Page(base.root_ref()), base.root_sequence);
         WriteTx {
             shared,
             writer,
@@ -94,7 +99,19 @@ impl WriteTx {
             buckets: vec![root],
             freed: Vec::new(),
             walked: 0,
+            sources: Vec::new(),
+            position: base.seal.map(|seal| seal.position).unwrap_or_default(),
         }
+    }
+
+    /// Returns the position that the commit's seal will hold. It starts as that of the previous commit.
+    pub fn position(&self) -> Position {
+        self.position
+    }
+
+    /// Sets the position for the commit's seal. This alone does not make a transaction write anything.
+    pub fn set_position(&mut self, position: Position) {
+        self.position = position;
     }
 
     /// Returns the txid that the commit will have.
@@ -118,7 +135,7 @@ impl WriteTx {
         let header = BucketHeader::parse(self.arena.bytes(item.value))?;
         let root = match header.root {
             0 => WriteRoot::Inline(item.value),
-            page => WriteRoot::Page(page),
+            id => WriteRoot::Page(PageRef { id, crc: item.root_crc }),
         };
         let id = BucketId(self.buckets.len() as u32);
         self.buckets.push(WriteBucket::new(root, header.sequence));
@@ -140,7 +157,7 @@ impl WriteTx {
         }
         let mut value = [0; BUCKET_HEADER_SIZE + PAGE_HEADER_SIZE];
         write_header(&mut value[BUCKET_HEADER_SIZE..], 0, LEAF_FLAG, 0, 0);
-        self.put_item(parent, name, &value, BUCKET_FLAG)?;
+        self.put_item(parent, name, &value, BUCKET_FLAG, None)?;
         self.bucket_in(parent, name)?.ok_or(Error::BucketNotFound)
     }
 
@@ -172,7 +189,7 @@ impl WriteTx {
 
     pub fn set_sequence(&mut self, bucket: BucketId, sequence: u64) -> Result<()> {
         let slot = self.slot_mut(bucket)?;
-        slot.sequence_changed |= slot.sequence != sequence;
+        slot.is_header_changed |= slot.sequence != sequence;
         slot.sequence = sequence;
         Ok(())
     }
@@ -185,7 +202,7 @@ impl WriteTx {
     }
 
     pub fn put(&mut self, bucket: BucketId, key: &[u8], value: &[u8]) -> Result<()> {
-        self.put_item(bucket, key, value, 0)
+        self.put_item(bucket, key, value, 0, None)
     }
 
     /// Deletes `key` and returns whether it existed.
@@ -204,19 +221,24 @@ impl WriteTx {
         Ok(true)
     }
 
-    /// Writes and syncs all changes. After a failed commit, the database rejects further writes.
+    /// Writes and syncs all changes. After a failed commit, the database rejects further writes, unless the commit
+    /// only met a damaged page while it merged nodes. [`crate::Db::poison`] tells which.
     pub fn commit(self) -> Result<()> {
         self.commit_observed(&mut |_| {})
     }
 
-    /// Commits, and calls `on_finished` after each phase so that the caller can time it. The first two phases repeat
-    /// for each changed bucket.
+    /// Commits, and calls `on_finished` after each phase so that the caller can time it. A phase may be reported
+    /// several times.
     pub fn commit_observed(self, on_finished: &mut dyn FnMut(CommitPhase)) -> Result<()> {
-        self.finish(commit::Freelist::AsOptions, on_finished)
+        self.finish(commit::Purpose::Changes, on_finished)
     }
 
     pub(crate) fn commit_with_freelist(self) -> Result<()> {
-        self.finish(commit::Freelist::Stored, &mut |_| {})
+        self.finish(commit::Purpose::StoreFreelist, &mut |_| {})
+    }
+
+    pub(crate) fn commit_unchanged(self) -> Result<()> {
+        self.finish(commit::Purpose::Repeat, &mut |_| {})
     }
 
     fn slot(&self, bucket: BucketId) -> Result<&WriteBucket> {
@@ -255,12 +277,18 @@ impl WriteTx {
         id
     }
 
+    fn read_node(&mut self, at: PageRef) -> Result<Node> {
+        let node = Node::read(&self.arena.pages().page(at)?)?;
+        self.sources.push(at);
+        Ok(node)
+    }
+
     /// Returns the node of a branch's child, loading it from its page if needed.
     fn child_node(&mut self, branch: NodeId, index: usize) -> Result<NodeId> {
         match self.branch(branch)[index].child {
             Child::Node(id) => Ok(id),
             Child::Page(page) => {
-                let node = Node::read(&self.arena.pages().page(page)?)?;
+                let node = self.read_node(page)?;
                 let id = self.add_node(node);
                 self.branch_mut(branch)[index].child = Child::Node(id);
                 Ok(id)
@@ -275,7 +303,7 @@ impl WriteTx {
     fn root_node(&mut self, bucket: BucketId) -> Result<NodeId> {
         let node = match self.slot(bucket)?.root {
             WriteRoot::Node(id) => return Ok(id),
-            WriteRoot::Page(page) => Node::read(&self.arena.pages().page(page)?)?,
+            WriteRoot::Page(page) => self.read_node(page)?,
             WriteRoot::Inline(value) => {
                 let count = self.inline_page(value)?.count;
                 let items: Vec<LeafItem> =
@@ -284,7 +312,7 @@ impl WriteTx {
                     return Err(Error::Corrupt { page: 0, what: "empty key in an inline bucket" });
                 }
                 let node = Node { items: Items::Leaf(items), ..Node::empty_leaf() };
-                if node.bytes() > value.len() {
+                if node.content_bytes(0..count) > value.len() {
                     return Err(Error::Corrupt { page: 0, what: "elements overlap" });
                 }
                 node
@@ -324,7 +352,14 @@ impl WriteTx {
         };
     }
 
-    fn put_item(&mut self, bucket: BucketId, key: &[u8], value: &[u8], flags: u32) -> Result<()> {
+    fn put_item(
+        &mut self,
+        bucket: BucketId,
+        key: &[u8],
+        value: &[u8],
+        flags: u32,
+        root_crc: Option<u32>,
+    ) -> Result<()> {
         if key.is_empty() {
             return Err(Error::KeyRequired);
         }
@@ -345,9 +380,9 @@ impl WriteTx {
             panic!("node {leaf:?} is a branch");
         };
         match fresh {
-            Some(key) => items.insert(index, LeafItem { key, value, flags }),
+            Some(key) => items.insert(index, LeafItem { key, value, flags, root_crc }),
             None if (items[index].flags ^ flags) & BUCKET_FLAG != 0 => return Err(Error::IncompatibleValue),
-            None => items[index].value = value,
+            None => items[index] = LeafItem { value, root_crc, ..items[index] },
         }
         Ok(())
     }
@@ -388,9 +423,14 @@ impl WriteTx {
             }
             let element = seen.leaf(index)?;
             let (key, value) = (element.key_ref().into(), element.value_ref().into());
-            return Ok(Some(LeafItem { key, value, flags: element.flags }));
+            return Ok(Some(LeafItem {
+                key,
+                value,
+                flags: element.flags,
+                root_crc: element.bucket_page.crc,
+            }));
         }
-        Err(Error::Corrupt { page, what: "tree too deep" })
+        Err(Error::Corrupt { page: page.id, what: "tree too deep" })
     }
 
     /// Returns an element of an inline bucket. `value` may be in the file or in the arena.
@@ -402,6 +442,7 @@ impl WriteTx {
             key: value.part(key.offset, key.len),
             value: value.part(inner.offset, inner.len),
             flags: element.flags,
+            root_crc: None,
         })
     }
 
@@ -443,11 +484,11 @@ impl WriteTx {
         Ok(())
     }
 
-    fn release_pages(&mut self, root: u64) -> Result<()> {
+    fn release_pages(&mut self, root: PageRef) -> Result<()> {
         let mut waiting = vec![root];
         let mut released = 0;
-        while let Some(id) = waiting.pop() {
-            let page = self.arena.pages().page(id)?;
+        while let Some(at) = waiting.pop() {
+            let page = self.arena.pages().page(at)?;
             released += 1;
             if released > self.base.high_water {
                 return Err(page.corrupt("tree references a page more than once"));
@@ -455,7 +496,7 @@ impl WriteTx {
             if page.kind == Kind::Branch {
                 waiting.extend((0..page.count).map(|index| page.child(index)));
             }
-            self.freed.push(Span { start: id, count: 1 + u64::from(page.overflow) });
+            self.freed.push(Span { start: at.id, count: 1 + u64::from(page.overflow) });
         }
         Ok(())
     }
@@ -479,8 +520,8 @@ impl WriteTx {
                         names.extend(buckets.map(|item| self.arena.bytes(item.key).to_vec()));
                     }
                 },
-                Child::Page(id) => {
-                    let page = self.arena.pages().page(id)?;
+                Child::Page(at) => {
+                    let page = self.arena.pages().page(at)?;
                     walked += 1;
                     if walked > self.base.high_water {
                         return Err(page.corrupt("tree references a page more than once"));

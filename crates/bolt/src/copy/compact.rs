@@ -7,20 +7,25 @@
 //! Pages are filled completely, and each leaf of the source adds at most its own number of pages. So the copy of
 //! a bucket with keys of one length is never larger than its source, whatever the sizes of the values.
 //!
+//! The copy is sealed. Each leaf of the source is checked before and after its bytes are copied.
+//!
 //! Later commits to the source are not in the copy. The caller opens the copy as a [`Db`], replays those
 //! changes on it, and renames it over the source.
 
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use disk::File;
 
 use crate::arena::Arena;
+use crate::checksum::{self, ENTRY_BYTES, TAG_BYTES};
 use crate::error::{Error, Result};
 use crate::freelist::{self, Span};
 use crate::meta::Meta;
 use crate::node::{self, BranchItem, Child, Items, LeafItem, Node};
-use crate::page::{BUCKET_FLAG, BucketHeader, DEPTH_MAX, ELEMENT_SIZE, Kind, PAGE_HEADER_SIZE};
+use crate::page::{BUCKET_FLAG, BucketHeader, DEPTH_MAX, ELEMENT_SIZE, Kind, PAGE_HEADER_SIZE, PageRef};
 use crate::read::{Bucket, ReadTx, Root};
+use crate::seal::Seal;
 
 #[cfg(doc)]
 use crate::Db;
@@ -65,10 +70,13 @@ pub fn compact_into(
     let root = copy.bucket(tx.root(), 0)?;
     let list = Span { start: copy.next_page, count: 1 };
     copy.next_page += 1;
-    copy.buffer.extend_from_slice(&freelist::encode(&[], list, tx.page_size()));
+    let list_bytes = freelist::encode(&[], list, tx.page_size());
+    copy.buffer.extend_from_slice(&list_bytes);
     copy.flush()?;
     file.sync_data().map_err(Error::io("sync the copy"))?;
-    let meta = Meta { root, freelist: list.start, high_water: copy.next_page, ..*tx.meta() };
+    let position = tx.seal().map(|seal| seal.position).unwrap_or_default();
+    let seal = root.crc.map(|root_crc| Seal { position, root_crc, freelist_crc: checksum::of(&list_bytes) });
+    let meta = Meta { root: root.id, freelist: list.start, high_water: copy.next_page, seal, ..*tx.meta() };
     // Both meta pages describe the same state, so either one may be torn.
     for txid in [meta.txid.saturating_sub(1), meta.txid] {
         let page = txid % 2;
@@ -107,6 +115,11 @@ struct Level {
 impl Level {
     fn new(kind: Kind) -> Level {
         Level { before: None, open: empty(kind), open_bytes: PAGE_HEADER_SIZE }
+    }
+
+    /// Returns the number of elements that are not written yet.
+    fn held(&self) -> usize {
+        self.open.count() + self.before.as_ref().map_or(0, Node::count)
     }
 }
 
@@ -158,7 +171,7 @@ impl<'a> Copy<'a> {
     }
 
     /// Copies a non-inline bucket with its nested buckets. Returns its new root page.
-    fn bucket(&mut self, bucket: Bucket<'a>, bucket_depth: usize) -> Result<u64> {
+    fn bucket(&mut self, bucket: Bucket<'a>, bucket_depth: usize) -> Result<PageRef> {
         if bucket_depth > DEPTH_MAX {
             return Err(Error::Corrupt { page: 0, what: "buckets nested too deeply" });
         }
@@ -166,9 +179,20 @@ impl<'a> Copy<'a> {
         let mut scan = bucket.scan(b"")?;
         let (mut entered, mut source_leaf) = (0, Vec::new());
         let mut previous: &[u8] = b"";
+        // The leaves of the source that are not completely copied, each with the count of items up to its end.
+        let (mut copying, mut count) = (VecDeque::from([(scan.leaf(), 0)]), 0);
         while let Some(found) = scan.next_entry()? {
             if scan.entered() > entered {
                 self.add_source_leaf(&mut levels, &mut source_leaf)?;
+                while let Some((leaf, _)) = copying.pop_front_if(|(_, end)| *end + levels[0].held() <= count)
+                {
+                    self.tx.pages().recheck(leaf)?;
+                }
+                copying.push_back((scan.leaf(), count));
+            }
+            count += 1;
+            if let Some((_, end)) = copying.back_mut() {
+                *end = count;
             }
             // Counted across buckets, because a corrupt file may share a page between them and repeat it
             // endlessly.
@@ -179,18 +203,20 @@ impl<'a> Copy<'a> {
             }
             // The copy's branches are built from these keys, so one misplaced key would hide others.
             if found.key() <= std::mem::replace(&mut previous, found.key()) {
-                return Err(Error::Corrupt { page: scan.page_id(), what: "keys are out of order" });
+                return Err(Error::Corrupt { page: scan.leaf().id, what: "keys are out of order" });
             }
             let mut item = LeafItem {
                 key: found.key_ref().into(),
                 value: found.value_ref().into(),
                 flags: if found.is_bucket() { BUCKET_FLAG } else { 0 },
+                root_crc: None,
             };
             if found.is_bucket() {
                 let handle = found.bucket()?;
                 if let Root::Page(_) = handle.root {
                     let root = self.bucket(self.tx.bucket_at(handle), bucket_depth + 1)?;
-                    let header = BucketHeader { root, sequence: handle.sequence };
+                    let header = BucketHeader { root: root.id, sequence: handle.sequence };
+                    item.root_crc = root.crc;
                     item.value = self.arena.push(&header.encode());
                 }
             }
@@ -198,7 +224,9 @@ impl<'a> Copy<'a> {
             source_leaf.push(item);
         }
         self.add_source_leaf(&mut levels, &mut source_leaf)?;
-        self.finish(levels)
+        let root = self.finish(levels)?;
+        copying.into_iter().try_for_each(|(leaf, _)| self.tx.pages().recheck(leaf))?;
+        Ok(root)
     }
 
     /// Adds the items of one leaf of the source, and empties `items`. They first fill the open leaf, unless they
@@ -228,10 +256,10 @@ impl<'a> Copy<'a> {
             levels.push(Level::new(Kind::Branch));
         }
         let level = &mut levels[depth];
-        let bytes = ELEMENT_SIZE + item.key.len();
+        let bytes = ELEMENT_SIZE + item.key.len() + ENTRY_BYTES;
         // A branch needs two children. With only one, levels would be added without end, and bbolt would
         // panic.
-        if level.open.count() >= 2 && level.open_bytes + bytes > self.page_size {
+        if level.open.count() >= 2 && level.open_bytes + TAG_BYTES + bytes > self.page_size {
             self.start_page(levels, depth)?;
         }
         let level = &mut levels[depth];
@@ -258,7 +286,7 @@ impl<'a> Copy<'a> {
     }
 
     /// Writes the remaining pages of all levels, bottom-up. Returns the root page.
-    fn finish(&mut self, mut levels: Vec<Level>) -> Result<u64> {
+    fn finish(&mut self, mut levels: Vec<Level>) -> Result<PageRef> {
         let mut depth = 0;
         loop {
             let level = &mut levels[depth];
@@ -302,15 +330,14 @@ impl<'a> Copy<'a> {
         if self.next_page > 2 * self.tx.pages().high_water + 64 {
             return Err(Error::Corrupt { page: 0, what: "more data than the file has room for" });
         }
-        let end = self.buffer.len() + pages as usize * self.page_size;
-        node.encode(&self.arena, 0..node.count(), id, pages, &mut self.buffer)?;
-        self.buffer.resize(end, 0);
+        let span = Span { start: id, count: pages };
+        let crc = node.encode_page(&self.arena, 0..node.count(), span, |at| at.crc, &mut self.buffer)?;
         if self.buffer.len() >= WRITE_BYTES {
             self.flush()?;
         }
         // The key is copied, because its page may be evicted before the branch is written.
         let key = if node.count() == 0 { Vec::new() } else { self.arena.bytes(node.key(0)).to_vec() };
-        Ok(BranchItem { key: self.arena.push(&key), child: Child::Page(id) })
+        Ok(BranchItem { key: self.arena.push(&key), child: Child::Page(PageRef { id, crc }) })
     }
 
     fn flush(&mut self) -> Result<()> {

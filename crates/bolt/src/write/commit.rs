@@ -3,18 +3,22 @@
 //! 1. Rebalance: underfull nodes are merged, empty ones removed, and a root with one child is replaced by it.
 //! 2. Spill: bottom-up, each modified node is split into newly allocated pages and linked from its parent.
 //!    Small buckets are inlined in their parent's leaf. The old pages are freed.
-//! 3. Write: the pages are written in file order and synced; then the meta page is written and synced.
+//! 3. Write: the leaves are written in file order, then their ancestors, which store their CRCs. After a sync, the
+//!    meta page is written and synced.
 //!
 //! Only step 3 touches the file, and it overwrites no page that the previous commit can reach.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
+use crate::checksum;
 use crate::db::Shared;
 use crate::error::{Error, Result};
 use crate::freelist::{self, Span};
 use crate::meta::{Meta, NO_FREELIST};
 use crate::node::{BranchItem, Child, Items, Node, NodeId};
-use crate::page::{BUCKET_FLAG, BUCKET_HEADER_SIZE, BucketHeader, Kind};
+use crate::page::{BUCKET_FLAG, BUCKET_HEADER_SIZE, BucketHeader, Kind, PageRef};
+use crate::seal::Seal;
 
 use super::{BucketId, WriteRoot, WriteTx};
 
@@ -30,10 +34,16 @@ pub enum CommitPhase {
     WriteMeta,
 }
 
-pub(super) enum Freelist {
-    /// Stored only if [`crate::Options::sync_freelist`] is set.
-    AsOptions,
-    Stored,
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// Writes nothing if nothing has changed.
+    Changes,
+    /// Also stores the freelist, whatever [`crate::Options::sync_freelist`] says.
+    StoreFreelist,
+    /// Writes a meta page even if nothing has changed.
+    Repeat,
+    /// Like `Repeat`. If the disk has no room for the pages, the commit is undone and the database stays writable.
+    Seal,
 }
 
 /// A range of a node's elements, to be written as one page and its overflow pages.
@@ -56,25 +66,40 @@ struct Commit<'a> {
     expected_pages: u64,
     splits: u64,
     merges: u64,
+    /// The CRCs of the pages written so far, by page id.
+    crcs: BTreeMap<u64, u32>,
+    has_begun_meta_page: bool,
 }
 
 impl WriteTx {
-    pub(super) fn finish(self, freelist: Freelist, on_finished: &mut dyn FnMut(CommitPhase)) -> Result<()> {
-        let store = match freelist {
-            Freelist::AsOptions => self.shared.options.sync_freelist,
-            Freelist::Stored => true,
-        };
-        let sequence_changed = self.buckets.iter().any(|bucket| bucket.sequence_changed);
-        if self.nodes.is_empty() && !sequence_changed && (!store || self.writer.stored_freelist.is_some()) {
+    pub(super) fn finish(self, purpose: Purpose, on_finished: &mut dyn FnMut(CommitPhase)) -> Result<()> {
+        let store = purpose == Purpose::StoreFreelist || self.shared.options.sync_freelist;
+        let is_changed = !self.nodes.is_empty() || self.buckets.iter().any(|bucket| bucket.is_header_changed);
+        let is_forced = matches!(purpose, Purpose::Repeat | Purpose::Seal);
+        if !is_changed && !is_forced && (!store || self.writer.stored_freelist.is_some()) {
             return Ok(());
         }
         let shared = self.shared.clone();
-        // The commit modifies the freelist in place. After a failure, only reopening the file restores it.
-        let result = Commit::new(self, on_finished).run(store);
-        if let Err(error) = &result {
-            shared.poison(error);
+        let writer = &self.writer;
+        let before = (purpose == Purpose::Seal)
+            .then(|| (writer.freelist.clone(), writer.stored_freelist, writer.file_size_bytes));
+        let mut commit = Commit::new(self, on_finished);
+        // Rebalancing changes only this transaction, so the database stays writable if it meets a damaged page.
+        commit.rebalance_buckets()?;
+        let Err(error) = commit.run(store) else { return Ok(()) };
+        match before.filter(|_| error.is_out_of_room() && !commit.has_begun_meta_page) {
+            Some((freelist, stored_freelist, file_size_bytes)) => {
+                let writer = &mut *commit.tx.writer;
+                (writer.freelist, writer.stored_freelist) = (freelist, stored_freelist);
+                // Gives back the room that the written pages took. A file that stays longer is harmless.
+                if shared.file.set_len(file_size_bytes).is_ok() {
+                    writer.file_size_bytes = file_size_bytes;
+                }
+            }
+            // The commit has modified the freelist in place. Only reopening the file restores it.
+            None => shared.poison(&error),
         }
-        result
+        Err(error)
     }
 }
 
@@ -94,10 +119,23 @@ impl<'a> Commit<'a> {
             expected_pages,
             splits: 0,
             merges: 0,
+            crcs: BTreeMap::new(),
+            has_begun_meta_page: false,
         }
     }
 
-    fn run(mut self, store_freelist: bool) -> Result<()> {
+    fn rebalance_buckets(&mut self) -> Result<()> {
+        for index in 0..self.tx.buckets.len() {
+            let bucket = &self.tx.buckets[index];
+            if let (WriteRoot::Node(root), false) = (bucket.root, bucket.deleted) {
+                self.rebalance(root, bucket.fill_percent)?;
+            }
+        }
+        (self.on_finished)(CommitPhase::Rebalance);
+        Ok(())
+    }
+
+    fn run(&mut self, store_freelist: bool) -> Result<()> {
         let shared = self.tx.shared.clone();
         let readers: Vec<u64> = shared.current.lock().readers.keys().copied().collect();
         self.tx.writer.freelist.release(&readers)?;
@@ -117,25 +155,41 @@ impl<'a> Commit<'a> {
         if let Some(rest) = self.run.take() {
             self.tx.writer.freelist.give_back(rest)?;
         }
-        let meta = Meta {
-            page_size: self.tx.base.page_size,
-            root,
-            root_sequence: self.tx.slot(BucketId::ROOT)?.sequence,
-            freelist: list.map_or(NO_FREELIST, |span| span.start),
-            high_water: self.high_water,
-            txid: self.txid,
-            is_signed: self.tx.base.is_signed || shared.options.sign,
-        };
         let list = match list {
             // Encoded last, so that it includes the unused part of `run`.
             Some(span) => Some((span, self.encode_freelist(span)?)),
             None => None,
         };
         (self.on_finished)(CommitPhase::Spill);
-        let written = self.write(&shared, &meta, list)?;
+        let mut written = self.write_pages(&shared, list.as_ref())?;
+        (self.on_finished)(CommitPhase::WritePages);
+        let freelist_crc = list.as_ref().map_or(0, |(_, bytes)| checksum::of(bytes));
+        let meta = Meta {
+            page_size: self.tx.base.page_size,
+            root: root.id,
+            root_sequence: self.tx.slot(BucketId::ROOT)?.sequence,
+            freelist: list.map_or(NO_FREELIST, |(span, _)| span.start),
+            high_water: self.high_water,
+            txid: self.txid,
+            is_signed: self.tx.base.is_signed || shared.options.sign,
+            seal: self.crc_of(root).map(|root_crc| Seal {
+                position: self.tx.position,
+                root_crc,
+                freelist_crc,
+            }),
+            is_seal_damaged: false,
+        };
+        self.has_begun_meta_page = true;
+        written.write(&shared, &meta.encode(meta.txid % 2), meta.txid % 2 * self.page_size as u64)?;
+        written.sync(&shared, "sync the meta page")?;
         (self.on_finished)(CommitPhase::WriteMeta);
         self.publish(&shared, meta, written);
         Ok(())
+    }
+
+    /// Returns the CRC of an unchanged page, or of one that this commit has written.
+    fn crc_of(&self, at: PageRef) -> Option<u32> {
+        at.crc.or_else(|| self.crcs.get(&at.id).copied()).filter(|_| self.tx.shared.options.checksums)
     }
 
     fn publish(&mut self, shared: &Shared, meta: Meta, written: Written) {
@@ -157,31 +211,32 @@ impl<'a> Commit<'a> {
         stats.merges += self.merges;
     }
 
-    /// Rebalances and spills a bucket and its nested buckets. Returns its value in the parent's leaf if it
+    /// Spills a bucket and its nested buckets. Returns its value in the parent's leaf if it
     /// changed.
     fn spill_bucket(&mut self, bucket: BucketId) -> Result<Option<Vec<u8>>> {
         let opened: Vec<(Vec<u8>, BucketId)> =
             self.tx.slot(bucket)?.opened.iter().map(|(name, id)| (name.clone(), *id)).collect();
         for (name, inner) in opened {
             if let Some(value) = self.spill_bucket(inner)? {
-                self.tx.put_item(bucket, &name, &value, BUCKET_FLAG)?;
-                (self.on_finished)(CommitPhase::Spill);
+                let root_crc = match self.tx.slot(inner)?.root {
+                    WriteRoot::Page(root) => root.crc,
+                    WriteRoot::Inline(_) | WriteRoot::Node(_) => None,
+                };
+                self.tx.put_item(bucket, &name, &value, BUCKET_FLAG, root_crc)?;
             }
         }
         let slot = self.tx.slot(bucket)?;
-        let (sequence, sequence_changed) = (slot.sequence, slot.sequence_changed);
+        let (sequence, is_header_changed) = (slot.sequence, slot.is_header_changed);
         let header = |root| BucketHeader { root, sequence }.encode().to_vec();
         match slot.root {
-            WriteRoot::Page(page) => Ok(sequence_changed.then(|| header(page))),
-            WriteRoot::Inline(value) => Ok(sequence_changed.then(|| {
+            WriteRoot::Page(page) => Ok(is_header_changed.then(|| header(page.id))),
+            WriteRoot::Inline(value) => Ok(is_header_changed.then(|| {
                 let mut out = header(0);
                 out.extend_from_slice(&self.tx.arena.bytes(value)[BUCKET_HEADER_SIZE..]);
                 out
             })),
             WriteRoot::Node(id) => {
                 let fill_percent = slot.fill_percent;
-                self.rebalance(id, fill_percent)?;
-                (self.on_finished)(CommitPhase::Rebalance);
                 let page = match self.collapse_root(id)? {
                     Child::Page(page) => page,
                     Child::Node(id) if bucket != BucketId::ROOT && self.fits_inline(id) => {
@@ -194,7 +249,7 @@ impl<'a> Commit<'a> {
                     Child::Node(id) => self.spill_root(id, fill_percent)?,
                 };
                 self.tx.slot_mut(bucket)?.root = WriteRoot::Page(page);
-                Ok(Some(header(page)))
+                Ok(Some(header(page.id)))
             }
         }
     }
@@ -273,7 +328,13 @@ impl<'a> Commit<'a> {
             }
             let used = match self.tx.branch(id)[neighbour].child {
                 Child::Node(node) => self.tx.node(node).bytes(),
-                Child::Page(page) => self.tx.arena.pages().page(page)?.used_bytes()?,
+                Child::Page(page) => {
+                    match self.tx.arena.pages().page(page).and_then(|page| page.used_bytes()) {
+                        Ok(used) => used,
+                        // A damaged neighbour is left as it is. Its readers report it.
+                        Err(_) => continue,
+                    }
+                }
             };
             if used + bytes - crate::page::PAGE_HEADER_SIZE <= self.page_size {
                 return Ok(start);
@@ -324,7 +385,7 @@ impl<'a> Commit<'a> {
         }
     }
 
-    fn spill_root(&mut self, id: NodeId, fill_percent: f64) -> Result<u64> {
+    fn spill_root(&mut self, id: NodeId, fill_percent: f64) -> Result<PageRef> {
         let mut pieces = self.spill(id, fill_percent)?;
         while pieces.len() > 1 {
             let root = Node { span: None, shrunk: false, items: Items::Branch(pieces) };
@@ -371,7 +432,7 @@ impl<'a> Commit<'a> {
             let bytes = self.tx.node(id).bytes_of(range.clone());
             let span = self.allocate(bytes.div_ceil(self.page_size) as u64);
             self.dirty.push(Dirty { span, node: id, range });
-            placed.push(BranchItem { key, child: Child::Page(span.start) });
+            placed.push(BranchItem { key, child: Child::Page(PageRef::unchecked(span.start)) });
         }
         placed
     }
@@ -401,6 +462,8 @@ impl<'a> Commit<'a> {
             },
         };
         freelist.note_allocation(self.txid, start);
+        // The bit is from the page's previous content, which no reader sees any more.
+        self.tx.shared.checked.remove(start);
         Span { start, count }
     }
 
@@ -418,8 +481,8 @@ impl<'a> Commit<'a> {
         Ok(freelist::encode(&self.tx.writer.freelist.unused()?, span, self.tx.base.page_size))
     }
 
-    /// Writes and syncs the data pages, then the meta page.
-    fn write(&mut self, shared: &Shared, meta: &Meta, list: Option<(Span, Vec<u8>)>) -> Result<Written> {
+    /// Writes and syncs all pages but the meta page.
+    fn write_pages(&mut self, shared: &Shared, list: Option<&(Span, Vec<u8>)>) -> Result<Written> {
         let page_size = self.page_size as u64;
         let mut written = Written::default();
         let needed_bytes = self.high_water * page_size;
@@ -428,7 +491,12 @@ impl<'a> Commit<'a> {
             shared.file.set_len(grown).map_err(Error::io("grow the database file"))?;
             self.tx.writer.file_size_bytes = grown;
         }
-        self.dirty.sort_unstable_by_key(|dirty| dirty.span.start);
+        // Parents keep the order in which they were placed, which is after their children.
+        let tx = &self.tx;
+        self.dirty.sort_by_cached_key(|dirty| match tx.node(dirty.node).is_parent(dirty.range.clone()) {
+            true => u64::MAX,
+            false => dirty.span.start,
+        });
         let mut buffer = std::mem::take(&mut self.tx.writer.buffer);
         buffer.clear();
         let mut buffer_start = 0;
@@ -436,7 +504,6 @@ impl<'a> Commit<'a> {
             let offset = dirty.span.start * page_size;
             let end = buffer_start + buffer.len() as u64;
             if !buffer.is_empty() && (offset != end || buffer.len() >= WRITE_BYTES) {
-                assert!(offset >= end, "page {} written twice", dirty.span.start);
                 written.write(shared, &buffer, buffer_start)?;
                 buffer.clear();
             }
@@ -444,27 +511,25 @@ impl<'a> Commit<'a> {
                 buffer_start = offset;
             }
             let node = self.tx.node(dirty.node);
-            let size = buffer.len() + (dirty.span.count * page_size) as usize;
-            node.encode(
-                &self.tx.arena,
-                dirty.range.clone(),
-                dirty.span.start,
-                dirty.span.count,
-                &mut buffer,
-            )?;
-            assert!(buffer.len() <= size, "page {} overflows its {}", dirty.span.start, dirty.span.count);
-            buffer.resize(size, 0);
+            let crc_of = |at| self.crc_of(at);
+            let crc =
+                node.encode_page(&self.tx.arena, dirty.range.clone(), dirty.span, crc_of, &mut buffer)?;
+            if let Some(crc) = crc {
+                assert!(
+                    self.crcs.insert(dirty.span.start, crc).is_none(),
+                    "page {} written twice",
+                    dirty.span.start
+                );
+            }
         }
+        self.tx.sources.iter().try_for_each(|source| self.tx.arena.pages().recheck(*source))?;
         if !buffer.is_empty() {
             written.write(shared, &buffer, buffer_start)?;
         }
         if let Some((span, bytes)) = list {
-            written.write(shared, &bytes, span.start * page_size)?;
+            written.write(shared, bytes, span.start * page_size)?;
         }
         written.sync(shared, "sync the database file")?;
-        (self.on_finished)(CommitPhase::WritePages);
-        written.write(shared, &meta.encode(meta.txid % 2), meta.txid % 2 * page_size)?;
-        written.sync(shared, "sync the meta page")?;
         buffer.clear();
         buffer.shrink_to(4 * WRITE_BYTES);
         self.tx.writer.buffer = buffer;

@@ -31,7 +31,7 @@ fn deleting_a_changed_bucket_frees_all_buckets_inside_it() {
 #[test]
 fn a_used_overflow_page_on_the_freelist_is_found() {
     let disk = MemDisk::new();
-    let db = open(&disk, &options(PAGE_BYTES as u32)).unwrap();
+    let db = open(&disk, &bolt::Options { checksums: false, ..options(PAGE_BYTES as u32) }).unwrap();
     let mut tx = db.begin_write().unwrap();
     let bucket = tx.create_bucket_if_missing(b"key").unwrap();
     tx.put(bucket, b"key", &[7; 3 * PAGE_BYTES]).unwrap();

@@ -7,13 +7,14 @@ use bolt::{BucketId, Db, Layout, Options, ReadTx};
 use disk::{Disk, MemDisk, OpenMode};
 use proptest::prelude::*;
 
-use crate::model::{cases, open, options};
+use crate::model::{cases, file, open, options};
 
 /// Builds a file with inline and nested buckets, two branch levels, overflow pages and free pages.
+/// The last commit has no seal, so that no CRC stops the damage in its pages.
 fn sample(page_size: u32, close: bool) -> Vec<u8> {
     let disk = MemDisk::new();
-    let db = open(&disk, &options(page_size)).unwrap();
     for round in 0..3u32 {
+        let db = open(&disk, &Options { checksums: round < 2, ..options(page_size) }).unwrap();
         let mut tx = db.begin_write().unwrap();
         let id = tx.create_bucket_if_missing(b"key").unwrap();
         for number in 0..120u32 {
@@ -30,16 +31,22 @@ fn sample(page_size: u32, close: bool) -> Vec<u8> {
             tx.delete(id, &(number * 3).to_be_bytes()).unwrap();
         }
         tx.commit().unwrap();
-    }
-    if close {
-        db.close().unwrap();
+        if close {
+            db.close().unwrap();
+        }
     }
     disk.read(Path::new("db")).unwrap()
 }
 
 /// Exercises every read and write path, ignoring errors.
 fn use_all(disk: &MemDisk, layout: Layout) {
+    if let Ok(raw) = bolt::RawFile::open(file(disk)) {
+        let reached = raw.commits().first().map(|commit| raw.walk(commit, &mut |_| {}));
+        raw.loose_leaves(reached.as_ref(), &mut |_| {});
+    }
     let Ok(db) = open(disk, &Options { layout, ..options(512) }) else { return };
+    let (mut scrub, same) = (bolt::Scrub::default(), file(disk));
+    while !scrub.step(&db, 8192, &mut |buf, offset| same.read_at(buf, offset)).is_done {}
     let tx = db.begin_read();
     let _ = db.check();
     let _ = bolt::check(&tx);
@@ -50,6 +57,7 @@ fn use_all(disk: &MemDisk, layout: Layout) {
     let mut image = Vec::new();
     let _ = std::io::Read::read_to_end(&mut bolt::copy::snapshot(&tx), &mut image);
     drop(tx);
+    let _ = db.seal(bolt::Position::default());
     let _ = write(&db);
     let _ = db.close();
 }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // clippy does not treat test helpers as tests
 
+mod checksums;
 mod concurrent;
 mod copies;
 mod crash;
@@ -11,4 +12,5 @@ mod hostile;
 mod model;
 mod random;
 mod read_ahead;
+mod salvage;
 mod verify;

@@ -14,7 +14,7 @@ use crate::model::{file, open, options};
 const PAGE_SIZE: u32 = 1024;
 const KEYS: u32 = 12_000;
 /// Allows for the path to the first leaf and the start of each walk. The file has thousands of pages.
-const MISSES_MAX: usize = 30;
+const MISSES_MAX: usize = 36;
 
 #[derive(Default)]
 struct Cache {

@@ -9,14 +9,15 @@ use disk::MemDisk;
 use crate::model::{assert_clean, file, open, options};
 
 const PAGE: usize = 512;
-const KEYS: u32 = 1500;
+const KEYS: u32 = 900;
 
 /// The bytes of a flat file. Its bucket `key` has two levels of branches, with overflow pages and free pages.
 #[derive(Clone)]
 struct Image(Vec<u8>);
 
+/// Writes no CRCs, which would find all damage first.
 fn flat() -> Options {
-    Options { layout: Layout::Flat, ..options(PAGE as u32) }
+    Options { layout: Layout::Flat, checksums: false, ..options(PAGE as u32) }
 }
 
 impl Image {
