@@ -3,8 +3,8 @@
 //! One check per page is not enough, because the kernel evicts and reloads mapped pages without notice. A check at
 //! every access would slow down repeated reads.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{OnceLock, Weak};
 
 const BLOCK_WORDS: usize = 512;
 const BLOCK_PAGES: u64 = 64 * BLOCK_WORDS as u64;
@@ -14,8 +14,18 @@ const BLOCK_PAGES: u64 = 64 * BLOCK_WORDS as u64;
 pub enum Checks {
     /// Each time it enters the page.
     Always,
-    /// Unless the page has passed since the last call of [`crate::Db::expire_checks`].
+    /// Unless the page has passed since the last call of [`CheckExpiry::expire`].
     UnlessRecent,
+}
+
+/// Ends the validity of one database's checks. It keeps nothing of the database open.
+pub struct CheckExpiry(pub(crate) Weak<CheckedPages>);
+
+impl CheckExpiry {
+    /// Forgets which pages have passed their check. Returns `false` once the database and all its transactions are gone.
+    pub fn expire(&self) -> bool {
+        self.0.upgrade().inspect(|checked| checked.clear()).is_some()
+    }
 }
 
 /// The bits, in blocks that are allocated at first use.

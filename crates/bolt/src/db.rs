@@ -8,7 +8,7 @@ use disk::{File, LockKind, Mapping};
 use parking_lot::Mutex;
 
 use crate::check::{self, Finding};
-use crate::checked::{CheckedPages, Checks};
+use crate::checked::{CheckExpiry, CheckedPages, Checks};
 use crate::error::{Error, Result};
 use crate::freelist::{Freelist, Span};
 use crate::meta::{self, Meta};
@@ -291,12 +291,13 @@ impl Db {
         Ok(WriteTx::new(self.shared.clone(), writer, meta))
     }
 
-    /// Forgets which pages have passed their check, so that [`Checks::UnlessRecent`] checks them again.
-    pub fn expire_checks(&self) {
-        self.shared.checked.clear();
+    /// Returns the handle that a user of [`Checks::UnlessRecent`] must call at intervals.
+    pub fn check_expiry(&self) -> CheckExpiry {
+        CheckExpiry(Arc::downgrade(&self.shared.checked))
     }
 
     /// Gives every page a CRC, and stores `position` in the seal. Writes nothing if both are already in place.
+    /// Adds no signature, because the content stays that of the previous writer.
     ///
     /// A page without a CRC is taken as it is, so call [`ReadTx::verify`] first. The branch pages that bbolt wrote are
     /// rewritten in several commits, each of bounded size. After an error for which [`Error::is_out_of_room`] holds,

@@ -44,7 +44,7 @@ mod seal;
 mod write;
 
 pub use check::{Finding, check};
-pub use checked::Checks;
+pub use checked::{CheckExpiry, Checks};
 pub use cursor::Cursor;
 pub use db::{Db, Layout, Options, Stats};
 pub use error::{Error, Result};

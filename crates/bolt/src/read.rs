@@ -47,6 +47,11 @@ impl ReadTx {
         ReadTx { inner: self.inner.clone(), checks }
     }
 
+    /// Returns whether `range` begins in a page that [`Checks::UnlessRecent`] would not check again.
+    pub fn is_recently_checked(&self, range: ValueRef) -> bool {
+        self.inner.pages.checked.contains(range.offset >> self.page_size().trailing_zeros())
+    }
+
     /// Returns the commit's seal, or `None` if some pages may have no CRC.
     pub fn seal(&self) -> Option<Seal> {
         self.inner.meta.seal

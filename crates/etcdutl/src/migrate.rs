@@ -153,7 +153,11 @@ pub fn migrate(
         }
     }
     tx.commit()?;
-    Ok(db.close()?)
+    match storage::seal(&db) {
+        // The migration is complete, and the member's next start tries again.
+        Err(error) if error.is_out_of_room() => Ok(()),
+        sealed => Ok(sealed.and_then(|()| db.close())?),
+    }
 }
 
 fn warn_of_force(target: Version) {

@@ -100,6 +100,20 @@ impl CompactionJob {
         &self.garbage[start..self.done]
     }
 
+    /// Makes [`CompactionJob::next_slice`] return the last `len` records again, because they were not deleted.
+    pub fn put_back(&mut self, len: usize) {
+        self.done -= len;
+    }
+
+    /// Takes over the work of a later compaction, and with it that compaction's revision.
+    pub fn absorb(&mut self, later: CompactionJob) {
+        self.garbage.drain(..std::mem::take(&mut self.done));
+        self.garbage.extend_from_slice(&later.garbage[later.done..]);
+        self.garbage.sort_by_key(|key| key.revision);
+        self.garbage.dedup();
+        self.revision = later.revision;
+    }
+
     pub fn remaining(&self) -> usize {
         self.garbage.len() - self.done
     }

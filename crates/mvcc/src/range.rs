@@ -241,6 +241,15 @@ impl RangeResult {
         self.size().kvs_bytes
     }
 
+    /// Checks that the record at position `at` is still intact. A response that is sent slowly must call this before
+    /// it reads the record.
+    pub fn recheck(&self, at: usize) -> Result<(), SourceError> {
+        match self.records[at] {
+            RecordRef::Memory(_) => Ok(()),
+            RecordRef::File(found) => self.source.recheck(found),
+        }
+    }
+
     /// Writes one element of `RangeResponse.kvs`: tag, length, record.
     pub fn write_kv(&self, at: usize, buf: &mut impl BufMut) {
         if let Some(RecordRef::File(later)) = self.records.get(at + PREFETCH_AHEAD) {
@@ -255,7 +264,7 @@ impl RangeResult {
     /// Copies about `bytes_max` bytes of records from the database file into memory, starting at position
     /// `from`. Returns the position to resume from, or `None` when done. The read transaction is then
     /// released, so records that were skipped and never copied must not be read again.
-    pub fn copy_to_memory(&mut self, from: usize, bytes_max: usize) -> Option<usize> {
+    pub fn copy_to_memory(&mut self, from: usize, bytes_max: usize) -> Result<Option<usize>, SourceError> {
         // Measure first, so that the copies occupy no more memory than their size.
         let (mut end, mut bytes) = (from, 0);
         while end < self.records.len() && bytes < bytes_max {
@@ -267,16 +276,17 @@ impl RangeResult {
         let mut copies = BytesMut::with_capacity(bytes);
         for record in &mut self.records[from..end] {
             let RecordRef::File(found) = *record else { continue };
+            self.source.recheck(found)?;
             copies.put_slice(self.source.bytes(found));
             *record = RecordRef::Memory(copies.split().freeze());
         }
         if let Some(skipped) =
             self.records[end..].iter().position(|record| matches!(record, RecordRef::File(_)))
         {
-            return Some(end + skipped);
+            return Ok(Some(end + skipped));
         }
         self.source = Arc::new(MemorySource::default());
-        None
+        Ok(None)
     }
 
     /// Returns the key of the last record. The next page starts after it.

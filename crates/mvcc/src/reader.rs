@@ -7,7 +7,7 @@ use crate::error::MvccError;
 use crate::index::KeyIndex;
 use crate::range::{ReadAt, RecordRef};
 use crate::revision::{RecordKey, Revision, RevisionPair};
-use crate::source::{FileRef, FindHint, SourceError};
+use crate::source::{FileRef, FindHint, RecordSource, SourceError};
 use crate::view::View;
 
 /// Fewer records are looked up one by one, which allocates nothing.
@@ -20,6 +20,8 @@ pub(crate) struct Reader<'a> {
     pub index: &'a KeyIndex,
     /// Supplies the published records. Its own index and revision may be older than the reader's.
     pub view: &'a View,
+    /// The view's source, or its [`RecordSource::strict`] form.
+    pub source: &'a dyn RecordSource,
     /// Records written since the view was published, in ascending order.
     pub open: &'a [PendingRecord],
     pub revision: Revision,
@@ -61,7 +63,7 @@ impl<'a> Reader<'a> {
         if let Some(record) = self.find_in_memory(at)? {
             return Ok(record);
         }
-        let found = self.view.source.find(&RecordKey::put(at).to_bytes(), hint)?;
+        let found = self.source.find(&RecordKey::put(at).to_bytes(), hint)?;
         found.map(RecordRef::File).ok_or(SourceError::MissingRecord(at))
     }
 
@@ -99,7 +101,7 @@ impl<'a> Reader<'a> {
     ) -> Result<(), SourceError> {
         sort_by_revision(wanted);
         let revisions: Vec<_> = wanted.iter().map(|(at, _)| *at).collect();
-        let found = self.view.source.find_puts(&revisions)?;
+        let found = self.source.find_puts(&revisions)?;
         assert_eq!(found.len(), wanted.len(), "the source returns one result per revision");
         for ((at, position), found) in wanted.drain(..).zip(found) {
             records[position] = RecordRef::File(found.ok_or(SourceError::MissingRecord(at))?);
@@ -124,14 +126,14 @@ impl<'a> Reader<'a> {
     {
         match record {
             RecordRef::Memory(bytes) => bytes,
-            RecordRef::File(at) => self.view.source.bytes(*at),
+            RecordRef::File(at) => self.source.bytes(*at),
         }
     }
 
     pub fn owned(&self, record: RecordRef) -> Bytes {
         match record {
             RecordRef::Memory(bytes) => bytes,
-            RecordRef::File(at) => Bytes::copy_from_slice(self.view.source.bytes(at)),
+            RecordRef::File(at) => Bytes::copy_from_slice(self.source.bytes(at)),
         }
     }
 }

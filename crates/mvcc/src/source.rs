@@ -44,6 +44,17 @@ pub trait RecordSource: Send + Sync {
     /// Returns the bytes of a reference that this source returned.
     fn bytes(&self, at: FileRef) -> &[u8];
 
+    /// Checks that the bytes of a reference are still intact. Call this if much time may have passed since the lookup.
+    fn recheck(&self, _at: FileRef) -> Result<(), SourceError> {
+        Ok(())
+    }
+
+    /// Returns a source with the same records and references that relies on no earlier check of the file, unless this
+    /// source is one. Writes look records up there, because what they read ends up in the replicated state.
+    fn strict(&self) -> Option<&dyn RecordSource> {
+        None
+    }
+
     /// Announces that the record will be read soon. The source may load it into the processor's cache.
     fn prefetch(&self, _at: FileRef) {}
 
@@ -101,7 +112,7 @@ pub enum SourceError {
     MalformedKey(Vec<u8>),
     /// A value does not decode as an `mvccpb.KeyValue`.
     MalformedRecord(RevisionPair),
-    /// The file could not be read. Holds the underlying error's message.
+    /// A page of the file is malformed or does not match its checksum. Holds the underlying error's message.
     Unreadable(String),
     /// Another error, with the page of the file that holds the damage.
     OnPage(u64, Box<SourceError>),

@@ -113,6 +113,7 @@ impl View {
         Reader {
             index: &self.index,
             view: self,
+            source: &*self.source,
             open: &[],
             revision: self.revision,
             compact_revision: self.compact_revision,

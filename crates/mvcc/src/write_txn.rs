@@ -89,6 +89,7 @@ impl<'s> WriteTxn<'s> {
         Reader {
             index: &self.store.index,
             view: &self.view,
+            source: self.view.source.strict().unwrap_or(&*self.view.source),
             open: &self.store.open,
             revision: self.revision(),
             compact_revision: self.store.compact_revision,

@@ -2,13 +2,13 @@
 //!
 //! | damage | promise |
 //! |---|---|
-//! | a flipped bit in the log, or a truncated log or database file | the member refuses, or serves all data |
-//! | a flipped bit in the database file | as above, or it serves wrong data and its `HashKV` changes |
-//!
-//! The data pages of etcd's file format have no checksums, so a member alone cannot notice every flipped bit.
-//! The corruption check finds such damage by comparing `HashKV` between members.
+//! | a flipped bit in the log or the database file, or a truncated one | the member refuses, or serves all data |
+//! | a damaged page under a running member | see `running` |
 
 #![allow(clippy::unwrap_used)]
+
+#[path = "damage/running.rs"]
+mod running;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -167,7 +167,7 @@ fn a_flipped_bit_in_the_log_is_refused_or_harmless() {
 }
 
 #[test]
-fn a_flipped_bit_in_the_file_is_refused_or_harmless_or_changes_the_hash() {
+fn a_flipped_bit_in_the_file_is_refused_or_harmless() {
     runtime().block_on(async {
         let disk = filled().await;
         let intact = served_intact(&disk).await;
@@ -175,18 +175,15 @@ fn a_flipped_bit_in_the_file_is_refused_or_harmless_or_changes_the_hash() {
         // Most of the file is unused, so random offsets rarely hit data. Also flip a bit in the key and the
         // value of every copy of one record.
         let copies = (0..file.len()).filter(|&at| file[at..].starts_with(b"key020"));
-        let mut wrong = 0;
         for at in positions(file.len(), 30).chain(copies.flat_map(|at| [at + 5, at + 50])) {
             let damaged = copy_of(&disk);
             let mut bytes = file.clone();
             bytes[at] ^= 1 << (at % 8);
             damaged.write(Path::new(DB), &bytes).unwrap();
-            if let Some(served) = served(&damaged).await.filter(|served| served.records != intact.records) {
-                assert_ne!(served.hash, intact.hash, "byte {at}: wrong data with the right hash");
-                wrong += 1;
+            if let Some(served) = served(&damaged).await {
+                assert_eq!(served, intact, "byte {at} of the database file");
             }
         }
-        assert!(wrong > 0, "no flip changed the data, so no hash was compared");
     });
 }
 

@@ -1,9 +1,11 @@
 //! Replaces the database file, and names the files that can take its place.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::{fmt, io};
 
-use disk::Disk;
+use bolt::{Db, Layout, Options};
+use disk::{Disk, OpenMode};
 use raft::Index;
 
 /// The name of a defragmented copy until it replaces the database file. A starting member removes a leftover.
@@ -51,6 +53,15 @@ pub fn replace_database(disk: &dyn Disk, replacement: &Path, database: &Path) ->
 /// Returns the path of the database file that came with the leader's snapshot at `index`.
 pub fn received_snapshot(snap_dir: &Path, index: Index) -> PathBuf {
     snap_dir.join(format!("{:016x}{RECEIVED_SUFFIX}", index.0))
+}
+
+/// Checks all pages of a snapshot from the leader, without writing to it.
+pub fn verify_received(disk: &dyn Disk, path: &Path) -> bolt::Result<()> {
+    let file = disk
+        .open(path, OpenMode::ReadOnly)
+        .map_err(|error| bolt::Error::Io { action: "open", error: Arc::new(error) })?;
+    let db = Db::open(file, Options { read_only: true, layout: Layout::Flat, ..Options::default() })?;
+    db.begin_read().verify(None)
 }
 
 /// Deletes the received snapshots up to `index`. A restart only needs one that is newer than the database file.

@@ -14,12 +14,13 @@ pub mod v2_store;
 
 pub use database_file::{
     DEFRAG_COPY_NAME, ReplaceError, purge_received_snapshots, received_snapshot, replace_database,
+    verify_received,
 };
 pub use first_log::first_entries;
 pub use schema::{
     Applied, Bucket, Buckets, CONF_STATE, CONSISTENT_INDEX, FINISHED_COMPACT, Item, NOT_HASHED,
     SCHEDULED_COMPACT, STORAGE_VERSION, TERM, Write, applied, compactions, conf_state_json, for_each_item,
-    make_buckets, meta, pairs, storage_version, verify_without_keys,
+    make_buckets, meta, pairs, seal, storage_version, verify_without_keys,
 };
 pub use snap_file::{SnapFile, purge as purge_snap_files, read_v2_store};
 pub use source::FileSource;

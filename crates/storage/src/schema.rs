@@ -1,9 +1,9 @@
 //! The buckets of the database file and the keys of `meta`. Source: etcd `server/storage/schema`.
 
-use bolt::{BucketId, Db, ReadTx, WriteTx};
+use bolt::{BucketId, Db, Position, ReadTx, WriteTx};
 use bytes::Bytes;
 use membership::Version;
-use mvcc::{CompactionsOnFile, compact_revision_from_bytes};
+use mvcc::{CompactionsOnFile, RecordKey, compact_revision_from_bytes};
 use raft::{ConfState, Index, Term};
 use serde_json::json;
 
@@ -148,7 +148,12 @@ impl Buckets {
         self.ids[bucket.position()]
     }
 
+    /// Makes the write. The applied index also goes into the commit's seal.
     pub fn apply(&self, tx: &mut WriteTx, write: &Write) -> bolt::Result<()> {
+        if write.bucket == Bucket::Meta && write.key == CONSISTENT_INDEX {
+            let index = write.value.as_ref().and_then(|value| value.first_chunk().copied());
+            tx.set_position(Position { applied_index: index.map_or(0, u64::from_be_bytes), ..tx.position() });
+        }
         match &write.value {
             Some(value) => tx.put(self.id(write.bucket), &write.key, value),
             None => tx.delete(self.id(write.bucket), &write.key).map(|_| ()),
@@ -161,7 +166,22 @@ pub fn verify_without_keys(tx: &ReadTx) -> bolt::Result<()> {
     tx.verify(Some(Bucket::Key.name()))
 }
 
-/// Creates any missing buckets and the initial auth revision, as etcd does on its first start.
+/// Gives every page a checksum, and puts the file's applied index and revision into the seal. Writes nothing if all
+/// that is in place. A page without a checksum is taken as it is, so check the file first. See [`Db::seal`].
+pub fn seal(db: &Db) -> bolt::Result<()> {
+    let tx = db.begin_read();
+    let last = tx.bucket(Bucket::Key.name())?.map(|keys| keys.cursor().last()).transpose()?.flatten();
+    let last = last.and_then(|record| RecordKey::from_bytes(record.key())).map(|key| key.revision.main);
+    // A compaction may have deleted the last record.
+    let CompactionsOnFile { scheduled, finished } = compactions(&tx)?;
+    let revision = last.max(scheduled).max(finished).map_or(0, |revision| revision.get());
+    let position = Position { applied_index: applied(&tx)?.index.0, revision };
+    drop(tx);
+    db.seal(position)
+}
+
+/// Creates any missing buckets and the initial auth revision, as etcd does on its first start. Checks all pages before
+/// it writes.
 pub fn make_buckets(db: &Db) -> bolt::Result<()> {
     let tx = db.begin_read();
     let mut missing = false;
@@ -173,6 +193,7 @@ pub fn make_buckets(db: &Db) -> bolt::Result<()> {
     if !missing && auth_revision.is_some() {
         return Ok(());
     }
+    tx.verify(None)?;
     let is_new = auth_revision.is_none();
     drop(tx);
     let mut tx = db.begin_write()?;

@@ -3,8 +3,10 @@
 use std::iter::StepBy;
 use std::ops::Range;
 
-use bolt::{Bucket as BoltBucket, BucketHandle, Leaves, ReadTx, ValueRef};
-use mvcc::{FileRef, FindHint, RecordPages, RecordSource, RevisionPair, SourceError, Visit, VisitRanked};
+use bolt::{Bucket as BoltBucket, BucketHandle, Checks, Leaves, ReadTx, ValueRef};
+use mvcc::{
+    FileRef, FindHint, RecordKey, RecordPages, RecordSource, RevisionPair, SourceError, Visit, VisitRanked,
+};
 
 use crate::schema::Bucket;
 
@@ -12,16 +14,26 @@ use crate::schema::Bucket;
 const PREFETCH_BYTES: u32 = 2048;
 
 /// Keeps its read transaction open, and with it every page that the transaction sees.
+///
+/// Lookups rely on recent checks of the pages, so a long-lived owner must expire those: see [`bolt::CheckExpiry`].
+/// Scans check every page.
 pub struct FileSource {
     tx: ReadTx,
     /// `None` in a file that has no `key` bucket yet.
     keys: Option<BucketHandle>,
+    /// The same transaction with [`Checks::Always`]. `None` if `tx` is that one.
+    strict: Option<Box<FileSource>>,
 }
 
 impl FileSource {
     pub fn new(tx: ReadTx) -> bolt::Result<FileSource> {
         let keys = tx.bucket(Bucket::Key.name())?.map(|bucket| bucket.handle());
-        Ok(FileSource { tx, keys })
+        let strict = FileSource { tx: tx.with_checks(Checks::Always), keys, strict: None };
+        Ok(FileSource { tx: tx.with_checks(Checks::UnlessRecent), keys, strict: Some(Box::new(strict)) })
+    }
+
+    fn strict_bucket(&self) -> Option<BoltBucket<'_>> {
+        self.strict.as_deref().unwrap_or(self).bucket()
     }
 
     fn bucket(&self) -> Option<BoltBucket<'_>> {
@@ -66,8 +78,32 @@ impl RecordSource for FileSource {
         self.tx.bytes(ValueRef { offset: at.offset, len: at.len })
     }
 
+    fn recheck(&self, at: FileRef) -> Result<(), SourceError> {
+        let value = ValueRef { offset: at.offset, len: at.len };
+        if self.tx.is_recently_checked(value) || self.tx.seal().is_none() {
+            return Ok(());
+        }
+        // A value follows its key. Looking that key up checks the pages on the way to it.
+        let key_len = RecordKey::put(RevisionPair::default()).to_bytes().len() as u32;
+        let key = self.tx.bytes(ValueRef { offset: at.offset - u64::from(key_len), len: key_len });
+        match self.bucket().map(|bucket| bucket.find(key)).transpose().map_err(unreadable)?.flatten() {
+            Some(found) if found == value => Ok(()),
+            _ => {
+                let page = at.offset / u64::from(self.tx.page_size());
+                Err(unreadable(bolt::Error::Corrupt {
+                    page,
+                    what: "a key has changed since it was looked up",
+                }))
+            }
+        }
+    }
+
+    fn strict(&self) -> Option<&dyn RecordSource> {
+        self.strict.as_deref().map(|strict| strict as &dyn RecordSource)
+    }
+
     fn scan(&self, from: &[u8], visit: &mut Visit<'_>) -> Result<(), SourceError> {
-        let Some(bucket) = self.bucket() else { return Ok(()) };
+        let Some(bucket) = self.strict_bucket() else { return Ok(()) };
         let mut scan = bucket.scan(from).map_err(unreadable)?;
         while let Some(pair) = scan.next_entry().map_err(unreadable)? {
             if visit(pair.key(), pair.value()).is_break() {
@@ -78,7 +114,8 @@ impl RecordSource for FileSource {
     }
 
     fn pages<'s>(&'s self, from: &'s [u8]) -> Result<Box<dyn RecordPages + 's>, SourceError> {
-        let leaves = self.bucket().map(|bucket| bucket.leaves(from)).transpose().map_err(unreadable)?;
+        let leaves =
+            self.strict_bucket().map(|bucket| bucket.leaves(from)).transpose().map_err(unreadable)?;
         Ok(Box::new(FilePages(leaves)))
     }
 }

@@ -149,7 +149,10 @@ impl Process {
             match self.observer.poll_next(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(Output::Events(batch)) => all.push(batch.events),
                 // A snapshot skipped revisions that other members have observed. Watch again from here.
-                Poll::Ready(Output::Canceled { reason: CancelReason::Compacted { .. }, .. }) => {
+                Poll::Ready(Output::Canceled {
+                    reason: CancelReason::Compacted { .. } | CancelReason::Unreadable,
+                    ..
+                }) => {
                     self.observer = observe(&self.server);
                 }
                 Poll::Ready(_) => {}

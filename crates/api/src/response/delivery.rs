@@ -128,7 +128,11 @@ impl PieceSource for Delivery {
         let mut unsent = self.unsent.lock();
         let unsent = unsent.as_mut().ok_or(server::Error::TooManyRequests)?;
         let before = out.len();
-        let has_more = unsent.segments.fill(out)?;
+        let has_more = unsent.segments.fill(out).inspect_err(|_| {
+            if let (Some(damage), Some((_, server))) = (unsent.segments.damage(), &self.progress.client) {
+                server.read_error(damage.clone().into());
+            }
+        })?;
         unsent.bytes = unsent.bytes.saturating_sub(out.len() - before);
         Ok(has_more)
     }
@@ -212,6 +216,7 @@ async fn copy(unsent: &SharedUnsent) {
 #[cfg(test)]
 mod tests {
     use mvcc::{CompactionsOnFile, KeyRange, MemorySource, RangeQuery, Record, RecordKey, RecordWriter};
+    use mvcc::{FileRef, SourceError};
     use mvcc::{Revision, RevisionPair, Store};
 
     use super::*;
@@ -253,7 +258,11 @@ mod tests {
         response(budget, file, Progress::new(None))
     }
 
-    fn response(budget: &Arc<Budget>, file: &Arc<MemorySource>, progress: Progress) -> Message {
+    fn response(
+        budget: &Arc<Budget>,
+        file: &Arc<impl mvcc::RecordSource + 'static>,
+        progress: Progress,
+    ) -> Message {
         let restored = Store::restore(file.clone(), CompactionsOnFile::default(), &mut |_, _| {}).unwrap();
         let result = restored.store.cell().load().range(&RangeQuery::latest(KeyRange::all())).unwrap();
         let draft = range_response(result, RangeParts { header: None, more: false, count: 3_000 });
@@ -286,6 +295,37 @@ mod tests {
             }
             assert!(taken[5..] == list(&budget, &file).into_payload());
             assert_eq!(budget.metrics.held_bytes.get(), 0);
+        }
+    }
+
+    /// A file whose pages fail every check after the lookup.
+    struct Decaying(MemorySource);
+
+    impl mvcc::RecordSource for Decaying {
+        fn find(&self, key: &[u8], hint: &mut mvcc::FindHint) -> Result<Option<FileRef>, SourceError> {
+            self.0.find(key, hint)
+        }
+
+        fn bytes(&self, at: FileRef) -> &[u8] {
+            self.0.bytes(at)
+        }
+
+        fn recheck(&self, _: FileRef) -> Result<(), SourceError> {
+            Err(SourceError::Unreadable("page 7".to_owned()))
+        }
+
+        fn scan(&self, from: &[u8], visit: &mut mvcc::Visit<'_>) -> Result<(), SourceError> {
+            self.0.scan(from, visit)
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_record_that_was_damaged_after_its_lookup_is_neither_sent_nor_copied() {
+        let (budget, _) = setup(100 * MIB);
+        for pause in [Duration::ZERO, 2 * COPY_INTERVAL] {
+            let mut message = response(&budget, &Arc::new(Decaying(file(100, 1024))), Progress::new(None));
+            sleep(pause).await;
+            assert!(take_piece(&mut message).await.unwrap_err().message.contains("damaged"));
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use mvcc::RangeResult;
+use mvcc::{RangeResult, SourceError};
 
 use crate::grpc::Status;
 use crate::grpc::message::{PIECE_BYTES, PieceSource};
@@ -12,7 +12,11 @@ use crate::grpc::message::{PIECE_BYTES, PieceSource};
 const COPY_BYTES: usize = 64 << 10;
 
 #[derive(Default)]
-pub(super) struct Segments(VecDeque<Segment>);
+pub(super) struct Segments {
+    unsent: VecDeque<Segment>,
+    /// Set if a record was damaged after its lookup. The rest of the response is then discarded.
+    damage: Option<SourceError>,
+}
 
 enum Segment {
     Encoded(Bytes),
@@ -26,30 +30,42 @@ enum Segment {
 
 impl Segments {
     pub(super) fn push_encoded(&mut self, bytes: Bytes) {
-        self.0.push_back(Segment::Encoded(bytes));
+        self.unsent.push_back(Segment::Encoded(bytes));
     }
 
     pub(super) fn push_records(&mut self, result: RangeResult) {
-        self.0.push_back(Segment::Records { result, next: 0, uncopied: Some(0) });
+        self.unsent.push_back(Segment::Records { result, next: 0, uncopied: Some(0) });
     }
 
     /// Copies some unsent records from the database file into memory. Returns `false` if none was left.
     pub(super) fn copy_some(&mut self) -> bool {
-        for segment in &mut self.0 {
+        for segment in &mut self.unsent {
             if let Segment::Records { result, next, uncopied } = segment
                 && let Some(from) = *uncopied
             {
-                *uncopied = result.copy_to_memory(from.max(*next), COPY_BYTES);
+                match result.copy_to_memory(from.max(*next), COPY_BYTES) {
+                    Ok(later) => *uncopied = later,
+                    Err(damage) => self.discard(damage),
+                }
                 return true;
             }
         }
         false
     }
+
+    pub(super) fn damage(&self) -> Option<&SourceError> {
+        self.damage.as_ref()
+    }
+
+    fn discard(&mut self, damage: SourceError) {
+        self.unsent.clear();
+        self.damage = Some(damage);
+    }
 }
 
 impl PieceSource for Segments {
     fn fill(&mut self, out: &mut BytesMut) -> Result<bool, Status> {
-        while let Some(segment) = self.0.front_mut() {
+        'segments: while let Some(segment) = self.unsent.front_mut() {
             let has_more = match segment {
                 Segment::Encoded(bytes) => {
                     out.put(bytes.split_to(bytes.len().min(PIECE_BYTES.saturating_sub(out.len()))));
@@ -57,6 +73,10 @@ impl PieceSource for Segments {
                 }
                 Segment::Records { result, next, .. } => {
                     while *next < result.records.len() && out.len() < PIECE_BYTES {
+                        if let Err(damage) = result.recheck(*next) {
+                            self.discard(damage);
+                            break 'segments;
+                        }
                         result.write_kv(*next, out);
                         *next += 1;
                     }
@@ -66,8 +86,8 @@ impl PieceSource for Segments {
             if has_more {
                 return Ok(true);
             }
-            self.0.pop_front();
+            self.unsent.pop_front();
         }
-        Ok(false)
+        if self.damage.is_some() { Err(server::Error::Damaged.into()) } else { Ok(false) }
     }
 }

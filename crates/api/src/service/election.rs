@@ -155,6 +155,9 @@ impl Services {
         loop {
             let batch = match std::future::poll_fn(|cx| stream.poll_next(cx)).await {
                 Output::Events(batch) => batch,
+                Output::Canceled { reason: mvcc::watch::CancelReason::Unreadable, .. } => {
+                    return Err(server::Error::Damaged.into());
+                }
                 Output::Canceled { .. } => return Ok(()),
                 Output::Created(_) | Output::Progress { .. } => continue,
             };

@@ -239,6 +239,7 @@ fn read_snapshot(
                     version: version.clone(),
                 })
             }
+            Err(error) if error.kind() == std::io::ErrorKind::InvalidData => Err(Error::Damaged.into()),
             Err(error) => Err(Status::new(Code::Unknown, error.to_string())),
         };
         let failed = message.is_err();

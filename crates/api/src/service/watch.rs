@@ -230,6 +230,9 @@ impl Services {
                 canceled: true,
                 ..Default::default()
             },
+            Output::Canceled { reason: CancelReason::Unreadable, .. } => {
+                return Err(server::Error::Damaged.into());
+            }
             // Compat: no reason and no header revision. Clients recognise this case by `compact_revision`.
             Output::Canceled { watch_id, reason: CancelReason::Compacted { compact_revision } } => {
                 WatchResponse {

@@ -40,7 +40,7 @@ pub(super) enum Purpose {
     Changes,
     /// Also stores the freelist, whatever [`crate::Options::sync_freelist`] says.
     StoreFreelist,
-    /// Writes a meta page even if nothing has changed.
+    /// Writes a meta page even if nothing has changed, and adds no signature.
     Repeat,
     /// Like `Repeat`. If the disk has no room for the pages, the commit is undone and the database stays writable.
     Seal,
@@ -86,7 +86,7 @@ impl WriteTx {
         let mut commit = Commit::new(self, on_finished);
         // Rebalancing changes only this transaction, so the database stays writable if it meets a damaged page.
         commit.rebalance_buckets()?;
-        let Err(error) = commit.run(store) else { return Ok(()) };
+        let Err(error) = commit.run(store, shared.options.sign && !is_forced) else { return Ok(()) };
         match before.filter(|_| error.is_out_of_room() && !commit.has_begun_meta_page) {
             Some((freelist, stored_freelist, file_size_bytes)) => {
                 let writer = &mut *commit.tx.writer;
@@ -135,7 +135,7 @@ impl<'a> Commit<'a> {
         Ok(())
     }
 
-    fn run(&mut self, store_freelist: bool) -> Result<()> {
+    fn run(&mut self, store_freelist: bool, sign: bool) -> Result<()> {
         let shared = self.tx.shared.clone();
         let readers: Vec<u64> = shared.current.lock().readers.keys().copied().collect();
         self.tx.writer.freelist.release(&readers)?;
@@ -171,7 +171,7 @@ impl<'a> Commit<'a> {
             freelist: list.map_or(NO_FREELIST, |(span, _)| span.start),
             high_water: self.high_water,
             txid: self.txid,
-            is_signed: self.tx.base.is_signed || shared.options.sign,
+            is_signed: self.tx.base.is_signed || sign,
             seal: self.crc_of(root).map(|root_crc| Seal {
                 position: self.tx.position,
                 root_crc,
@@ -462,8 +462,8 @@ impl<'a> Commit<'a> {
             },
         };
         freelist.note_allocation(self.txid, start);
-        // The bit is from the page's previous content, which no reader sees any more.
-        self.tx.shared.checked.remove(start);
+        // The bits are from the pages' previous content, which no reader sees any more.
+        (start..start + count).for_each(|page| self.tx.shared.checked.remove(page));
         Span { start, count }
     }
 

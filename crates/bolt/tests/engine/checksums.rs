@@ -129,7 +129,7 @@ fn a_recent_check_is_trusted_until_it_expires_or_fails() {
         flip(&disk, at, 1);
         assert!(get(&recent, 50).is_ok());
         if expires {
-            db.expire_checks();
+            db.check_expiry().expire();
         } else {
             assert!(is_at(get(&always, 50), at));
         }
@@ -169,7 +169,7 @@ fn an_older_valid_page_in_the_place_of_a_dropped_write_is_damage() {
         for at in pages {
             file(&disk).write_at(&before[at..][..PAGE], at as u64).unwrap();
             if round == 5 {
-                db.expire_checks();
+                db.check_expiry().expire();
             }
             // The page's earlier content was checked, but that must not count.
             assert!(is_at(get(&db.begin_read().with_checks(Checks::UnlessRecent), 50), at as u64));

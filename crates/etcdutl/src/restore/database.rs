@@ -20,7 +20,7 @@ const CALLER: &str = "restore/database.rs";
 /// Address space reserved beyond the file's size for our writes, even if a smaller mapping was requested.
 const HEADROOM_BYTES: u64 = 64 << 20;
 
-/// Checks the database at `path` and rewrites it for `members`, in one transaction.
+/// Checks the database at `path` and rewrites it for `members`, in one transaction. Then seals it.
 pub(super) fn rewrite_for_cluster(
     disk: &dyn Disk,
     path: &Path,
@@ -70,6 +70,9 @@ pub(super) fn rewrite_for_cluster(
     buckets.apply(&mut tx, &Write::meta(CONSISTENT_INDEX, applied.index.0.to_be_bytes().to_vec()))?;
     buckets.apply(&mut tx, &Write::meta(TERM, applied.term.0.to_be_bytes().to_vec()))?;
     tx.commit()?;
+    storage::seal(&db)?;
+    // The previous commit may still be that of the old cluster.
+    db.forget_previous_commit()?;
     db.close()?;
     Ok(contents)
 }

@@ -35,6 +35,14 @@ pub(super) struct Job {
     len_bytes: usize,
     /// The chunk has reached its size limit, so later revisions wait for another step.
     full: bool,
+    /// The history that the watcher needs cannot be read.
+    is_unreadable: bool,
+}
+
+impl Job {
+    fn discard_events(&mut self) {
+        (self.next, self.events, self.len_bytes, self.full) = (self.from, Vec::new(), 0, false);
+    }
 }
 
 impl Hub {
@@ -43,12 +51,20 @@ impl Hub {
     /// given to [`Hub::new`].
     ///
     /// # Errors
-    /// When the view cannot be read: the member has to stop.
+    /// When the view cannot be read. The watchers that need the unreadable records are canceled, and the step is
+    /// complete for all others. More work may be waiting.
     pub fn catch_up<V: StoreView + ?Sized>(&self, view: &V) -> Result<bool, MvccError> {
         let mut jobs = self.shared.take_jobs();
-        self.shared.read(view, &mut jobs)?;
+        let read = self.shared.read(view, &mut jobs);
+        if read.is_err() {
+            // The shared read does not tell which watchers need the unreadable records.
+            for job in &mut jobs {
+                job.discard_events();
+                job.is_unreadable = self.shared.read(view, std::slice::from_mut(job)).is_err();
+            }
+        }
         self.shared.finish(view, jobs);
-        Ok(!self.shared.wanting.lock().is_empty())
+        read.map(|()| !self.shared.wanting.lock().is_empty())
     }
 
     /// Limits the unsent history of all streams. At the limit, each stream gets only one chunk at a time.
@@ -107,6 +123,7 @@ impl Shared {
                     events: Vec::new(),
                     len_bytes: 0,
                     full: false,
+                    is_unreadable: false,
                 });
             }
             // A stream without room lists itself again when it has sent its chunk.
@@ -178,6 +195,10 @@ impl Shared {
                     WatcherState::CatchingUp { next: job.next }
                 };
                 match view.compact_revision() {
+                    _ if job.is_unreadable => {
+                        core.remove(job.stream.index, &mut queue, job.slot, &self.counts);
+                        queue.push_canceled(id, CancelReason::Unreadable);
+                    }
                     Some(compact_revision) if job.next < compact_revision => {
                         core.remove(job.stream.index, &mut queue, job.slot, &self.counts);
                         queue.push_canceled(id, CancelReason::Compacted { compact_revision });

@@ -204,16 +204,17 @@ impl Hub {
     /// Never waits for a stream. Reads a previous value from the view only if a matching watcher wants it.
     ///
     /// # Errors
-    /// When the view cannot be read: the member has to stop, as events would be lost.
+    /// When a previous value cannot be read. The changes are published all the same: the watchers that want
+    /// `prev_kv` are left to [`Hub::catch_up`], which cancels those that need the unreadable value.
     ///
     /// # Panics
     /// When a revision is published twice or out of order.
     pub fn publish<V: StoreView + ?Sized>(&self, view: &V, changes: &[Change]) -> Result<(), MvccError> {
         let mut core = self.shared.core.lock();
-        let wakers = core.publish(&self.shared, view, changes)?;
+        let (wakers, read) = core.publish(&self.shared, view, changes);
         drop(core);
         wakers.wake(&self.shared);
-        Ok(())
+        read
     }
 
     /// Advances the hub after a leader's snapshot replaced the store. The skipped revisions were never
@@ -314,7 +315,9 @@ impl Core {
         hub: &Shared,
         view: &V,
         changes: &[Change],
-    ) -> Result<Wakers, MvccError> {
+    ) -> (Wakers, Result<(), MvccError>) {
+        // The first revision with an unreadable previous value.
+        let mut unreadable = None;
         let mut sequence = hub.ring.read().next();
         let mut events = Vec::new();
         let mut last = self.revision;
@@ -328,7 +331,10 @@ impl Core {
             let event = EventRef { revision, sequence };
             let Some(wanted) = self.match_watchers(change, event) else { continue };
             // Read the previous value now, because a compaction could delete it before the event is sent.
-            let previous = previous_of(view, change, wanted.prev_kv)?;
+            let previous = previous_of(view, change, wanted.prev_kv).unwrap_or_else(|error| {
+                unreadable.get_or_insert((revision, error));
+                None
+            });
             events.push(EncodedEvent::encode(change, previous.as_deref()));
             sequence += 1;
         }
@@ -347,7 +353,14 @@ impl Core {
         for stream in self.touched.drain(..) {
             let entry = self.streams[stream as usize].as_mut().expect("an indexed watcher has its stream");
             let mut queue = entry.shared.queue.lock();
-            queue.push_live(&entry.hits, hub.config.queue_len_max, &hub.counts);
+            let mut hits = &entry.hits[..];
+            if let Some((revision, _)) = &unreadable {
+                let (whole, rest) = hits.split_at(hits.partition_point(|hit| hit.event.revision < *revision));
+                queue.push_live(whole, hub.config.queue_len_max, &hub.counts);
+                queue.fall_back_for_prev_kv(rest, &hub.counts);
+                hits = rest;
+            }
+            queue.push_live(hits, hub.config.queue_len_max, &hub.counts);
             entry.hits.clear();
             entry.hits.shrink_to(hub.config.queue_len_max); // one lease revoke can cause 100,000 hits
             wakers.collect(&mut queue, &entry.shared, &hub.config);
@@ -362,7 +375,7 @@ impl Core {
                 wakers.collect(&mut queue, &entry.shared, &hub.config);
             }
         }
-        Ok(wakers)
+        (wakers, unreadable.map_or(Ok(()), |(_, error)| Err(error)))
     }
 
     /// Records a hit for every watcher that matches the change. Returns `None` if none matches.

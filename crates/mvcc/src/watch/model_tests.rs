@@ -426,6 +426,7 @@ fn check(client: &mut Client, output: Output, store: &FakeStore, seen: &mut [u64
                     let at = client.canceling.iter().position(|id| *id == watch_id);
                     client.canceling.remove(at.expect("canceled without request"));
                 }
+                CancelReason::Unreadable => panic!("the store is readable"),
                 CancelReason::Compacted { compact_revision } => {
                     seen[4] += 1;
                     client.canceling.retain(|id| *id != watch_id);

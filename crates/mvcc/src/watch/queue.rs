@@ -185,7 +185,13 @@ impl Queue {
     }
 
     pub(super) fn push_canceled(&mut self, id: WatchId, reason: CancelReason) {
-        self.ready.push_back(Item::Canceled { id, reason });
+        match reason {
+            // A queued progress response may claim events that the watcher will now never get.
+            CancelReason::Unreadable => self.ready.push_front(Item::Canceled { id, reason }),
+            CancelReason::Requested { .. } | CancelReason::Compacted { .. } => {
+                self.ready.push_back(Item::Canceled { id, reason });
+            }
+        }
         self.control_len += 1;
     }
 
@@ -226,6 +232,15 @@ impl Queue {
             }
         }
         counts.pending_events.add((self.pending_len - before) as u64);
+    }
+
+    /// Makes the watchers of `hits` that want `prev_kv` read these events from history instead.
+    pub(super) fn fall_back_for_prev_kv(&mut self, hits: &[Hit], counts: &Counts) {
+        for hit in hits {
+            if self.watchers[hit.slot as usize].as_ref().is_some_and(|watcher| watcher.prev_kv) {
+                self.fall_back(hit, counts);
+            }
+        }
     }
 
     fn push_hit(&mut self, hit: &Hit) {

@@ -41,6 +41,9 @@ pub enum CancelReason {
     /// The watcher needs compacted revisions. The response has `compact_revision` set, no reason, and header
     /// revision 0.
     Compacted { compact_revision: Revision },
+    /// The watcher needs a damaged page. This output overtakes all others, and the caller must end the whole stream at
+    /// it: only then do clients resume their watches, at another member.
+    Unreadable,
 }
 
 /// The state that a stream shares with the hub.

@@ -114,10 +114,10 @@ fn copying_a_result_to_memory_releases_the_file() {
     member.fold(usize::MAX);
     assert_eq!(Arc::strong_count(&file), 2, "the answer's and ours");
 
-    assert_eq!(result.copy_to_memory(0, 1), Some(1));
-    assert_eq!(result.copy_to_memory(1, 1), Some(2));
+    assert_eq!(result.copy_to_memory(0, 1).unwrap(), Some(1));
+    assert_eq!(result.copy_to_memory(1, 1).unwrap(), Some(2));
     assert_eq!(Arc::strong_count(&file), 2);
-    assert_eq!(result.copy_to_memory(2, 1), None);
+    assert_eq!(result.copy_to_memory(2, 1).unwrap(), None);
     assert_eq!(Arc::strong_count(&file), 1);
     assert!(result.iter().eq(before.iter()));
 }

@@ -373,6 +373,7 @@ fn share(
         to_backend,
     };
     let local = Arc::new(Local {
+        page_checks: Default::default(),
         conditions: Conditions::new(clock.clone(), metrics.server.condition.clone()),
         config,
         member_id,

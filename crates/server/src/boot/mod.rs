@@ -56,7 +56,7 @@ use wal::{Presence, SnapshotRecord, Wal};
 use crate::config::{ClusterState, Config};
 use crate::network::Network;
 use crate::stages::apply::Start;
-use crate::stages::backend::restore;
+use crate::stages::backend::{self, restore};
 use crate::state::clock::Clock;
 use crate::state::environment::Environment;
 use crate::state::inputs::Restored;
@@ -328,6 +328,8 @@ impl Dir<'_> {
         restored: Restored,
     ) -> Result<Booted> {
         let Restored { state, lessor, storage_version, applied, unfinished_compaction } = restored;
+        backend::seal(&db, &state.store, self.disk.as_ref(), self.config)
+            .map_err(|error| self.file_error(error))?;
         tracing::info!(current_rev = state.store.revision().get(), "kvstore restored");
         let conf_state = match state.cluster.members().next() {
             Some(_) => restore::conf_state_of(&state.cluster),

@@ -49,6 +49,7 @@ impl Dir<'_> {
             listed =
                 cluster.filter(|cluster| cluster.members().next().is_some()).map(|it| (it, applied.index));
         }
+        remains.commit = remains.commit.max(self.sealed_index().unwrap_or_default());
         let (mut cluster, listed_at) =
             listed.or_else(|| self.members_of_newest_snap_file()).unwrap_or_default();
         if let Some(log) = self.read_log() {
@@ -86,6 +87,12 @@ impl Dir<'_> {
             let command = Request::decode(entry.data.clone()).map(|request| request.command);
             !matches!(command, Ok(Command::MemberAttrSet(_) | Command::ClusterVersionSet(_)))
         })
+    }
+
+    /// Returns the applied index in the newest seal, which survives damage to all other pages.
+    fn sealed_index(&self) -> Option<Index> {
+        let file = bolt::RawFile::open(self.disk.open(&self.db_path, OpenMode::ReadOnly).ok()?).ok()?;
+        file.commits().iter().find_map(|commit| Some(Index(commit.seal()?.position.applied_index)))
     }
 
     fn open_db_to_read(&self) -> Option<Db> {

@@ -204,6 +204,8 @@ impl Dir<'_> {
         if !self.exists(&received)? {
             return Err(self.snapshot_file_missing(snapshot));
         }
+        storage::verify_received(self.disk.as_ref(), &received)
+            .map_err(|error| BootError::File { path: received.clone(), error })?;
         tracing::info!(path = %received.display(), "taking over a received snapshot file");
         drop(db);
         self.replace_db_with(&received)?;

@@ -237,7 +237,7 @@ impl SnapshotWriter {
         self.written
     }
 
-    /// Makes the file durable under its final name. May block on the disk.
+    /// Checks the file's pages, and makes it durable under its final name. May block on the disk.
     ///
     /// If that name exists, another transfer finished first. The directory is synced again in case that
     /// transfer stopped before doing so.
@@ -245,6 +245,9 @@ impl SnapshotWriter {
         self.sync()?;
         self.fsync_metric.observe(self.sync_time.as_secs_f64());
         if !self.disk.exists(&self.path)? {
+            // Once raft has the snapshot, it drops the log, so a damaged one must be rejected here.
+            storage::verify_received(self.disk.as_ref(), &self.unfinished)
+                .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
             self.disk.rename(&self.unfinished, &self.path)?;
             self.is_finished = true;
         }
@@ -289,8 +292,27 @@ mod tests {
             &crate::state::metrics::Metrics::new().disk,
         )
         .unwrap();
-        writer.write(b"a database").unwrap();
+        writer.write(&image()).unwrap();
         writer
+    }
+
+    fn image() -> Vec<u8> {
+        let file = MemDisk::new().open("db".as_ref(), OpenMode::CreateNew).unwrap();
+        let db = bolt::Db::open(file, bolt::Options::default()).unwrap();
+        storage::make_buckets(&db).unwrap();
+        let mut image = Vec::new();
+        io::Read::read_to_end(&mut bolt::copy::snapshot(&db.begin_read()), &mut image).unwrap();
+        image
+    }
+
+    #[test]
+    fn a_damaged_snapshot_is_rejected() {
+        let disk = disk();
+        let writer = begin(&disk);
+        let at = image().windows(12).position(|bytes| bytes == b"authRevision").unwrap();
+        writer.file.write_at(b"A", at as u64).unwrap();
+        assert!(writer.finish().unwrap_err().to_string().contains("does not match its checksum"));
+        assert!(files(&disk).is_empty());
     }
 
     fn files(disk: &MemDisk) -> Vec<PathBuf> {

@@ -24,7 +24,10 @@ impl Server {
         if physical {
             let (done, finished) = oneshot::channel();
             self.to_backend(BackendInput::AwaitCompaction(done))?;
-            finished.await.map_err(|_| Error::Stopped)?;
+            // The backend also drops the waiter if a damaged page pauses the compaction.
+            let is_stopping = || self.shared.local.stop.borrow().is_some();
+            let is_damaged = || !is_stopping() && !self.shared.local.is_file_sound();
+            finished.await.map_err(|_| if is_damaged() { Error::Damaged } else { Error::Stopped })?;
         }
         Ok(())
     }

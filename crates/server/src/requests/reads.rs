@@ -45,7 +45,7 @@ impl Server {
         apply::read_range(view, &range).map_err(|error| self.shared.local.read_error(error))
     }
 
-    /// Converts the error of a failed read. An unreadable database file also stops the member.
+    /// Converts the error of a failed read. A damaged page is also reported to the scrubber.
     pub fn read_error(&self, error: MvccError) -> Error {
         self.shared.local.read_error(error)
     }

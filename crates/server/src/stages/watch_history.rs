@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crossbeam_channel::Receiver;
 
-use crate::state::failure::FailureKind;
+use crate::error::Error;
 use crate::state::inlet::Flow;
 use crate::state::inputs::WatchHistoryInput;
 use crate::state::shared::{Local, Shared, Store};
@@ -46,9 +46,11 @@ impl WatchHistoryStage {
             match self.store.hub.catch_up(&*view) {
                 Ok(true) => {}
                 Ok(false) => return Flow::Continue,
+                // The hub has canceled the watchers that need a damaged page, and the others go on.
                 Err(error) => {
-                    self.local.fail(FailureKind::Database, format!("read history for watchers: {error}"));
-                    return Flow::Stop;
+                    if self.local.read_error(error) == Error::Corrupt {
+                        return Flow::Stop;
+                    }
                 }
             }
         }

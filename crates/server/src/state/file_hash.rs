@@ -27,7 +27,7 @@ impl FileHasher {
         FileHasher { tx, revision }
     }
 
-    /// Hashes the whole database file. Blocks on the disk. A read error stops the member.
+    /// Hashes the whole database file. Blocks on the disk.
     pub fn hash(self, local: &Local) -> Result<FileHash, Error> {
         let started = Instant::now();
         let hash = hash(&self.tx).map_err(|error| local.file_error(&error))?;

@@ -12,6 +12,7 @@ pub mod inputs;
 pub mod lessor;
 pub mod lost_data;
 pub mod metrics;
+pub mod page_checks;
 pub mod passwords;
 pub mod pins;
 pub mod process_metrics;

@@ -11,6 +11,7 @@ mod first_election;
 mod lease_checkpoints;
 mod lease_expiry;
 mod newcomer;
+mod page_checks;
 mod publish;
 mod repair;
 mod revision_times;
@@ -57,6 +58,7 @@ pub fn spawn(server: &Server, shared: &Shared, runtime: &Handle) -> JoinSet<()> 
     let mut tasks = JoinSet::new();
     tasks.spawn_on(lease_expiry::expire_leases(server(), local(), store()), runtime);
     tasks.spawn_on(lease_checkpoints::checkpoint_leases(server(), local(), store()), runtime);
+    tasks.spawn_on(page_checks::expire_periodically(local()), runtime);
     tasks.spawn_on(first_election::advance_election(local(), consensus()), runtime);
     tasks.spawn_on(auto_compaction::compact_automatically(server(), local()), runtime);
     tasks.spawn_on(corruption::compare_keys(server(), local()), runtime);

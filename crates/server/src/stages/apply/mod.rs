@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use apply::{Effects, Fatal, Outcome, Request, State};
 use crossbeam_channel::Receiver;
 use membership::Version;
-use mvcc::{ChangeKind, IndexCompactionState, MvccError};
+use mvcc::{ChangeKind, IndexCompactionState, MvccError, SourceError};
 use raft::{ConfState, Entry, EntryKind, Index, Term};
 use storage::{Applied, Bucket, SCHEDULED_COMPACT, Write, v2_store};
 use tokio::runtime::Handle;
@@ -152,7 +152,9 @@ impl TakesTurns for ApplyStage {
             }
         }
         if let Err(error) = self.apply_batch(entries) {
-            self.shared.local.fail(FailureKind::Apply, format!("apply: {error}"));
+            let is_damage = matches!(error, Fatal::File(SourceError::Unreadable(_)));
+            let kind = if is_damage { FailureKind::Damage } else { FailureKind::Apply };
+            self.shared.local.fail(kind, format!("apply: {error}"));
             return Flow::Stop;
         }
         self.send_notices();
@@ -356,10 +358,13 @@ impl ApplyStage {
         }
         let view = self.shared.store.views.load();
         self.publish_side_state(&effects);
-        self.shared.store.hub.publish(&*view, &effects.changes).map_err(|error| match error {
-            MvccError::Source(error) => Fatal::File(error),
-            other => unreachable!("publishing reads no given revision: {other}"),
-        })?;
+        match self.shared.store.hub.publish(&*view, &effects.changes) {
+            Ok(()) => {}
+            // Only watchers wanted the damaged page, and the hub has dealt with them.
+            Err(MvccError::Source(SourceError::Unreadable(error))) => self.shared.local.suspect_damage(error),
+            Err(MvccError::Source(error)) => return Err(Fatal::File(error)),
+            Err(other) => unreachable!("publishing reads no given revision: {other}"),
+        }
         let configured = std::mem::take(&mut self.conf_state_changed);
         let conf_state = configured.then(|| self.conf_state.clone());
         let unreadable = self.take_obsolete_v2_index();

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use golang::number::human_bytes;
-use mvcc::{CompactionJob, CompactionPlan, Revision, compact_revision_to_bytes};
+use mvcc::{CompactionJob, CompactionPlan, MvccError, RecordKey, Revision, compact_revision_to_bytes};
 use storage::{Bucket, Buckets, FINISHED_COMPACT, Write};
 
 use super::{BackendStage, commit, maintenance_duty_cycle};
 use crate::background::Job;
+use crate::error::Error;
 use crate::state::clock::Clock;
-use crate::state::failure::FailureKind;
 use crate::state::shared::{Files, Local, Store};
 
 /// A running compaction.
@@ -28,10 +28,15 @@ enum Step {
     /// this hash, which cannot be computed afterwards.
     Hashing(Job<CompactionJob>),
     Deleting(CompactionJob),
+    /// The next slice needs a damaged page.
+    Paused(CompactionJob),
 }
 
 /// How often to check whether the hash is finished.
 const HASH_POLL: Duration = Duration::from_millis(5);
+
+/// How often a paused compaction checks whether the file is sound again.
+const DAMAGE_POLL: Duration = Duration::from_millis(100);
 
 impl Compaction {
     /// Resumes an interrupted compaction. Skips the hash, because some records are already deleted.
@@ -68,7 +73,8 @@ impl Compaction {
                     store.compaction_hashes.lock().insert(hash);
                 }
                 Err(error) => {
-                    local.fail(FailureKind::Database, format!("hash records for compaction: {error}"))
+                    tracing::warn!(%error, "failed to hash the records; compacting without a hash");
+                    local.read_error(MvccError::Source(error));
                 }
             }
             drop(view);
@@ -128,23 +134,28 @@ impl BackendStage {
                 return Ok(());
             }
             Step::Hashing(hasher) => hasher.join(),
-            Step::Deleting(job) => job,
+            Step::Paused(job) if !self.local.is_file_sound() => {
+                self.pause_compaction(Compaction { step: Step::Paused(job), ..compaction });
+                return Ok(());
+            }
+            Step::Deleting(job) | Step::Paused(job) => job,
         };
         let limit = self.local.config.compaction_batch_limit;
-        let slice: Vec<_> = job.next_slice(limit).iter().map(|key| key.to_bytes()).collect();
+        let slice = job.next_slice(limit).to_vec();
         if slice.is_empty() {
             let took = self.local.clock.elapsed() - compaction.started;
             return self.finish_compaction(job.revision(), compaction.deleted, took);
         }
-        let mut tx = self.db.begin_write()?;
-        if let Some(records) = self.db.begin_read().bucket(Bucket::Key.name())? {
-            records.prefetch(slice.iter().map(|key| &key[..]))?;
+        match self.delete_records(&slice) {
+            Err(error) if error.is_damage() && self.db.poison().is_none() => {
+                tracing::warn!(%error, "the compaction pauses, because it needs a damaged page");
+                self.local.suspect_damage(error.to_string());
+                job.put_back(slice.len());
+                self.pause_compaction(Compaction { step: Step::Paused(job), ..compaction });
+                return Ok(());
+            }
+            deleted => deleted?,
         }
-        let buckets = Buckets::open(&mut tx)?;
-        for key in &slice {
-            tx.delete(buckets.id(Bucket::Key), key)?;
-        }
-        commit::measured(tx, &self.local.metrics.disk, &self.files.database_syncs)?;
         self.rebase_views()?;
         compaction.step = Step::Deleting(job);
         compaction.deleted += slice.len() as u64;
@@ -156,6 +167,32 @@ impl BackendStage {
         metrics.db_compaction_pause.observe(pause.elapsed().as_secs_f64() * 1000.0);
         self.compaction = Some(compaction);
         Ok(())
+    }
+
+    fn delete_records(&self, records: &[RecordKey]) -> bolt::Result<()> {
+        let keys: Vec<_> = records.iter().map(|key| key.to_bytes()).collect();
+        let mut tx = self.db.begin_write()?;
+        if let Some(bucket) = self.db.begin_read().bucket(Bucket::Key.name())? {
+            bucket.prefetch(keys.iter().map(|key| &key[..]))?;
+        }
+        let buckets = Buckets::open(&mut tx)?;
+        for key in &keys {
+            tx.delete(buckets.id(Bucket::Key), key)?;
+        }
+        commit::measured(tx, &self.local.metrics.disk, &self.files.database_syncs)
+    }
+
+    /// Keeps a paused compaction for later, and fails the requests that would wait for it.
+    fn pause_compaction(&mut self, mut compaction: Compaction) {
+        if let Step::Paused(job) = &mut compaction.step {
+            // The pause may last for days, and each queued plan holds a copy of the key index.
+            self.next_compactions.drain(..).for_each(|plan| job.absorb(plan.into_job()));
+            compaction.revision = job.revision();
+        }
+        compaction.next_slice = self.local.clock.elapsed() + DAMAGE_POLL;
+        self.compaction = Some(compaction);
+        self.compaction_waiters.clear();
+        self.refuse_defrags(Error::Damaged);
     }
 
     /// Marks the compaction as finished in the database file, so that a restart does not resume it.

@@ -71,6 +71,7 @@ impl Copy {
         let mut newest = None;
         while let Some(record) = next {
             writer.put(record.key(), record.value(), after_slice)?;
+            cursor.recheck()?;
             newest = Some(record.key());
             next = cursor.next()?;
         }
@@ -98,6 +99,12 @@ impl Copy {
                 writer.finish()?;
             }
             bucket = buckets.next()?;
+        }
+        drop(before);
+        storage::seal(&self.db)?;
+        if self.db.stats().commits > 0 {
+            // The earlier commits may hold records beyond their applied index.
+            self.db.forget_previous_commit()?;
         }
         Ok(self.db)
     }
@@ -128,6 +135,7 @@ fn carry_over(
         if let Some(pair) = wanted.filter(|_| order.is_le()) {
             if present.filter(|_| order.is_eq()).map(|pair| pair.value()) != Some(pair.value()) {
                 writer.put(pair.key(), pair.value(), after_slice)?;
+                there.recheck()?;
             }
             wanted = there.next()?;
         }

@@ -216,10 +216,10 @@ impl BackendStage {
                 self.note_defragmented(started.elapsed(), size_before, in_use_before);
                 answer(replies, &Ok(()));
             }
-            // A corrupt database file stops the member, as on any other read.
-            Err(error @ bolt::Error::Corrupt { .. }) => {
-                answer(replies, &Err(Error::Corrupt));
-                return Err(error);
+            Err(error) if error.is_damage() => {
+                tracing::error!(%error, path = %path.display(), "failed to defragment");
+                self.local.disk.remove_file(&path).ok();
+                answer(replies, &Err(self.local.file_error(&error)));
             }
             Err(error) => {
                 // The original is untouched, so the member keeps serving.
@@ -252,8 +252,7 @@ impl BackendStage {
         if let Some(defrag) = self.mode.take_defrag() {
             match defrag.copier.stop() {
                 Ok(_) | Err(bolt::Error::Stopped) => {}
-                // If the database file is corrupt and stays in use, the next defragmentation stops the
-                // member.
+                // If the database file is damaged and stays in use, the next defragmentation reports that.
                 Err(error) => tracing::error!(%error, path = %defrag.copy.display(), "failed to defragment"),
             }
             self.local.disk.remove_file(&defrag.copy).ok();
@@ -261,11 +260,11 @@ impl BackendStage {
         }
     }
 
-    /// Fails all queued requests with [`Error::Stopped`].
-    pub(super) fn refuse_defrags(&mut self) {
+    /// Fails all queued requests.
+    pub(super) fn refuse_defrags(&mut self, error: Error) {
         let replies = self.defrag_requests.drain(..).map(|request| request.reply).collect();
         self.publish_defrag_state();
-        answer(replies, &Err(Error::Stopped));
+        answer(replies, &Err(error));
     }
 }
 

@@ -9,33 +9,35 @@ use golang::number::human_bytes;
 use raft::{Index, Message, Snapshot, SnapshotMetadata, SnapshotStatus};
 use storage::{ReplaceError, applied, make_buckets, v2_store};
 
-use super::{BackendStage, Mode, options};
+use super::{BackendStage, Mode, options, seal};
 use crate::background::{DutyCycle, Pace};
 use crate::stages::backend::restore;
 use crate::state::inputs::{Installed, RaftInput};
+use crate::state::snapshot_reader::SnapshotReader;
 
 impl BackendStage {
     /// Sends the database file with a `Snap` message. The metadata comes from the file, which may be newer
     /// than the snapshot that raft chose.
-    pub(super) fn send_snapshot(&mut self, mut message: Message) -> bolt::Result<()> {
+    pub(super) fn send_snapshot(&mut self, message: Message) {
+        let id = membership::MemberId(message.to);
+        if let Err(error) = self.try_send_snapshot(message) {
+            tracing::error!(error, "failed to make a snapshot for another member");
+            self.to_raft.send(RaftInput::SnapshotSent { id, status: SnapshotStatus::Failed }).ok();
+        }
+    }
+
+    fn try_send_snapshot(&self, mut message: Message) -> Result<(), String> {
         let to = membership::MemberId(message.to);
         let tx = self.db.begin_read();
-        let at = applied(&tx)?;
-        let cluster = match restore::cluster(&tx, &self.path) {
-            Ok(cluster) => cluster,
-            Err(error) => {
-                tracing::error!(error, "failed to make a snapshot for another member");
-                let report = RaftInput::SnapshotSent { id: to, status: SnapshotStatus::Failed };
-                self.to_raft.send(report).ok();
-                return Ok(());
-            }
-        };
+        let at = applied(&tx).map_err(|error| self.local.file_error(&error).to_string())?;
+        let cluster = restore::cluster(&tx, &self.path)
+            .inspect_err(|error| self.local.suspect_damage(error.clone()))?;
         let metadata =
             SnapshotMetadata { conf_state: restore::conf_state_of(&cluster), index: at.index, term: at.term };
         // Compat: etcd 3.6 and older take their members from the v2 store.
         let data = v2_store::dump(&cluster, at.index).into();
         message.snapshot = Some(Snapshot { data, metadata });
-        let reader = self.open_snapshot(tx)?;
+        let reader = SnapshotReader::open(&tx, self.local.clone()).map_err(|error| error.to_string())?;
         tracing::info!(
             snapshot_index = at.index.0,
             remote_peer_id = %to,
@@ -70,16 +72,22 @@ impl BackendStage {
         }
     }
 
-    /// Reads the state from the installed file in a throttled background job. Indexing all keys takes
+    /// Reads the state from the installed file, and seals it, in a throttled background job. Indexing all keys takes
     /// much CPU time and must not delay other work on this machine.
     fn read_installed(&self, done: Sender<Installed>) {
-        let (tx, path, local) = (self.db.begin_read(), self.path.clone(), self.local.clone());
+        let (db, path, local) = (self.db.clone(), self.path.clone(), self.local.clone());
         let read = move |pace: &mut Pace| {
             let pace = RefCell::new(pace);
             let this_thread =
                 |_, work: &mvcc::Work<'_>| work(&mut || pace.borrow_mut().after_unstoppable_step());
+            let tx = db.begin_read();
             let restored = restore::parts(&tx, &path, &local.config)
-                .and_then(|parts| parts.with_keys(tx, &path, &this_thread));
+                .and_then(|parts| parts.with_keys(tx, &path, &this_thread))
+                .and_then(|restored| match seal(&db, &restored.state.store, &*local.disk, &local.config) {
+                    Ok(()) => Ok(restored),
+                    Err(error) => Err(format!("add checksums to {}: {error}", path.display())),
+                });
+            drop(db);
             done.send(restored).ok();
         };
         let background = self.local.background;

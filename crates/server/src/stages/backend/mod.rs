@@ -8,6 +8,7 @@
 //!
 //! - Only the installation of a snapshot delays folds. Inputs that read the file cause a fold first.
 //! - Compactions run one at a time, in revision order. They pause during a defragmentation.
+//! - A compaction that needs a damaged page pauses until the file is sound again. A defragmentation fails instead.
 //! - A defragmentation waits for the compactions that were unfinished when it was requested, for a running
 //!   defragmentation, and for an installation. Requests that become due together share one run.
 //! - An automatic defragmentation is cancelled when a caller waits for a compaction or defragmentation.
@@ -30,7 +31,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bolt::Db;
+use bolt::{Db, Position};
 use crossbeam_channel::{Receiver, RecvTimeoutError, select};
 use membership::Version;
 use mvcc::RevisionPair;
@@ -38,11 +39,12 @@ use raft::{ConfState, Index};
 use space::Room;
 use storage::{
     Applied, Bucket, Buckets, CONF_STATE, CONSISTENT_INDEX, FileSource, STORAGE_VERSION, TERM, Write,
-    conf_state_json, purge_snap_files, storage_version,
+    conf_state_json, purge_snap_files,
 };
 use tokio::sync::oneshot;
 
 use crate::background::DutyCycle;
+use crate::error::Error;
 use crate::state::failure::FailureKind;
 use crate::state::file_hash::FileHasher;
 use crate::state::inlet::{Flow, Inlet};
@@ -53,7 +55,7 @@ use compaction::Compaction;
 use defrag::{Defrag, DefragRequest};
 
 pub(crate) use copy::copy_to;
-pub(crate) use open::{options, warn_of_small_mapping};
+pub(crate) use open::{options, seal, warn_of_small_mapping};
 
 /// How many times per batch interval the waiting batches are checked against the batch limit.
 const POLLS_PER_INTERVAL: u32 = 4;
@@ -148,6 +150,7 @@ impl BackendStage {
     ) -> BackendStage {
         let Queues { batches, inputs, to_log } = queues;
         let compaction = unfinished_compaction.map(|plan| Compaction::resume(plan, &shared.local.clock));
+        shared.local.page_checks.add(&db);
         let mut stage = BackendStage {
             db,
             path,
@@ -203,7 +206,8 @@ impl BackendStage {
         // input.
         self.receive_batches();
         self.work(input).unwrap_or_else(|error| {
-            self.local.fail(FailureKind::Database, format!("database file {}: {error}", self.path.display()));
+            let kind = if error.is_damage() { FailureKind::Damage } else { FailureKind::Database };
+            self.local.fail(kind, format!("database file {}: {error}", self.path.display()));
             self.mode = Mode::Failed;
             Flow::Stop
         })
@@ -213,7 +217,7 @@ impl BackendStage {
         match input {
             Some(BackendInput::Stop) => {
                 self.abandon_defrag();
-                self.refuse_defrags();
+                self.refuse_defrags(Error::Stopped);
                 // During an installation the views do not match the new file, so nothing may be folded.
                 if !self.mode.is_installing() {
                     self.fold()?;
@@ -349,11 +353,11 @@ impl BackendStage {
             }
             BackendInput::SendSnapshot(message) => {
                 self.fold()?;
-                self.send_snapshot(*message)?;
+                self.send_snapshot(*message);
             }
             BackendInput::Snapshot(done) => {
                 self.fold()?;
-                done.send(Ok(self.open_snapshot(self.db.begin_read())?)).ok();
+                done.send(SnapshotReader::open(&self.db.begin_read(), self.local.clone())).ok();
             }
             BackendInput::Stop => unreachable!("`Stop` is handled by the caller"),
         }
@@ -371,11 +375,6 @@ impl BackendStage {
         self.fold()?;
         self.files.storage_version.store(version.map(Arc::new));
         Ok(())
-    }
-
-    fn open_snapshot(&self, tx: bolt::ReadTx) -> bolt::Result<SnapshotReader> {
-        let (version, duration) = (storage_version(&tx)?, self.local.metrics.disk.backend_snapshot.clone());
-        Ok(SnapshotReader::new(tx, version, duration))
     }
 
     fn fold_is_due(&self) -> bool {
@@ -414,6 +413,7 @@ impl BackendStage {
     fn switch_to(&mut self, db: Db) {
         warn_of_small_mapping(&db, &self.local.config);
         self.files.database.pins.note_replaced(self.db.stats().size_bytes());
+        self.local.page_checks.add(&db);
         self.db = db;
     }
 
@@ -507,6 +507,9 @@ fn write_batches(tx: &mut bolt::WriteTx, buckets: &Buckets, batches: &[Batch]) -
         for record in batch.chunk.iter().flat_map(|chunk| chunk.records()) {
             tx.put(keys, record.key.to_bytes().as_ref(), &record.value)?;
         }
+        if let Some(chunk) = &batch.chunk {
+            tx.set_position(Position { revision: chunk.last().main.get(), ..tx.position() });
+        }
         for write in &batch.writes {
             buckets.apply(tx, write)?;
         }
@@ -516,7 +519,7 @@ fn write_batches(tx: &mut bolt::WriteTx, buckets: &Buckets, batches: &[Batch]) -
     }
     let applied = batches.iter().map(|batch| batch.applied).max().unwrap_or_default();
     if applied.index > Index::ZERO {
-        tx.put(meta, CONSISTENT_INDEX, &applied.index.0.to_be_bytes())?;
+        buckets.apply(tx, &Write::meta(CONSISTENT_INDEX, applied.index.0.to_be_bytes().to_vec()))?;
         tx.put(meta, TERM, &applied.term.0.to_be_bytes())?;
     }
     Ok(())

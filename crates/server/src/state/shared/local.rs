@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use disk::Disk;
 use membership::{ClusterId, Member, MemberId};
-use mvcc::MvccError;
+use mvcc::{MvccError, SourceError};
 use tokio::sync::watch;
 
 use crate::background::Background;
@@ -18,6 +18,7 @@ use crate::state::damage::FileHealth;
 use crate::state::failure::{Failure, FailureKind};
 use crate::state::lost_data::Origin;
 use crate::state::metrics::Metrics;
+use crate::state::page_checks::PageChecks;
 use crate::state::repair::RepairState;
 
 /// The state that every part of a member needs. None of it is replicated.
@@ -33,6 +34,7 @@ pub struct Local {
     pub network: Arc<dyn Network>,
     pub background: Background,
     pub metrics: Metrics,
+    pub page_checks: PageChecks,
     pub conditions: Conditions,
     pub file_health: watch::Sender<FileHealth>,
     pub repair: RepairState,
@@ -81,21 +83,31 @@ impl Local {
         });
     }
 
-    /// Converts the error of a failed read. An unreadable database file also stops the member.
+    /// Converts the error of a failed read. Reports a damaged page, and stops the member if intact pages
+    /// contradict the key index.
     pub fn read_error(&self, error: MvccError) -> Error {
         match error {
             MvccError::Compacted { .. } => Error::Compacted,
             MvccError::FutureRevision { .. } => Error::FutureRevision,
             MvccError::LeaseNotFound(_) => Error::LeaseNotFound,
             MvccError::KeyNotFound => Error::KeyNotFound,
-            MvccError::Source(error) => self.file_error(&error),
+            MvccError::Source(SourceError::Unreadable(error)) => self.file_error(&error),
+            MvccError::Source(error) => {
+                self.fail(FailureKind::Database, format!("read the database file: {error}"));
+                Error::Corrupt
+            }
         }
     }
 
-    /// Stops the member because the database file is unreadable. Returns the error for the client.
-    pub fn file_error(&self, error: &dyn std::error::Error) -> Error {
-        self.fail(FailureKind::Database, format!("read the database file: {error}"));
-        Error::Corrupt
+    /// Reports a page that a read could not use. Returns the error for the client.
+    pub fn file_error(&self, error: &dyn std::fmt::Display) -> Error {
+        self.suspect_damage(error.to_string());
+        Error::Damaged
+    }
+
+    /// Returns whether no damage in the database file is suspected or confirmed.
+    pub fn is_file_sound(&self) -> bool {
+        matches!(*self.file_health.borrow(), FileHealth::Sound)
     }
 
     /// Counts and logs a request that exceeded `--warning-apply-duration` while it was applied or read.
