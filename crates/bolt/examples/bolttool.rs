@@ -62,6 +62,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
         "work" => {
             let mut random = Random(number(0)? | 1);
+            // Two runs in three begin by adding the CRCs that bbolt has left out.
+            if !number(0)?.is_multiple_of(3) {
+                db.seal(bolt::Position::default())?;
+            }
             for _ in 0..number(1)? {
                 let mut tx = db.begin_write()?;
                 work(&mut tx, &mut random, number(2)?)?;

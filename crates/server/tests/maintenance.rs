@@ -246,7 +246,7 @@ fn a_copy_whose_name_is_not_durable_stops_the_member() {
 }
 
 #[test]
-fn a_file_that_cannot_be_read_stops_the_member_whoever_reads_it() {
+fn a_file_that_cannot_be_read_fails_its_readers_and_stops_the_member_at_the_next_commit() {
     for asked in ["hash", "defragment"] {
         runtime().block_on(async {
             let disk = MemDisk::new();
@@ -261,7 +261,9 @@ fn a_file_that_cannot_be_read_stops_the_member_whoever_reads_it() {
                 "hash" => server.hash().await.map(drop),
                 _ => server.defragment().await,
             };
-            assert_eq!(refused, Err(Error::Corrupt), "{asked}");
+            assert_eq!(refused, Err(Error::Damaged), "{asked}");
+            // The put may be answered before it is written to the database file.
+            server.put(put(0, 10)).await.ok();
             let reason = failure(&server).await;
             assert!(reason.contains("database file"), "{asked}: {reason}");
             drop(server);

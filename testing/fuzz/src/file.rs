@@ -18,6 +18,7 @@ pub fn bolt(data: &[u8]) {
         let _ = db.check();
         let _ = walk(&db.begin_read());
         let _ = write(&db);
+        let _ = db.seal(bolt::Position::default());
         let _ = db.close();
     }
 }
@@ -49,10 +50,15 @@ fn write(db: &Db) -> Result<(), bolt::Error> {
     tx.commit()
 }
 
+/// Returns a file with checksums, and one in which no checksum stops a mutation.
 pub fn bolt_seeds() -> Vec<Vec<u8>> {
+    [true, false].map(|checksums| seed(Options { checksums, ..options(Layout::Nested) })).into()
+}
+
+fn seed(options: Options) -> Vec<u8> {
     let disk = MemDisk::new();
     let file = disk.open(Path::new("db"), OpenMode::Create).expect("the in-memory disk has no faults");
-    let db = Db::open(file, options(Layout::Nested)).expect("a new file opens");
+    let db = Db::open(file, options).expect("a new file opens");
     for round in 0..3_u8 {
         let mut tx = db.begin_write().expect("nothing failed before");
         let id = tx.create_bucket_if_missing(b"key").expect("the name is free");
@@ -63,5 +69,5 @@ pub fn bolt_seeds() -> Vec<Vec<u8>> {
         tx.commit().expect("in-memory writes cannot fail");
     }
     db.close().expect("in-memory writes cannot fail");
-    vec![disk.read(Path::new("db")).expect("the file is there")]
+    disk.read(Path::new("db")).expect("the file is there")
 }

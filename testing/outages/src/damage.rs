@@ -143,7 +143,7 @@ fn branch_sector(site: &Site) -> Outcome<Service> {
     let last = elements[elements.len() - 1];
     // The last sector of the branch's keys, which holds no element.
     file.overwrite((last + file.number(last, 4)) / SECTOR.len() * SECTOR.len(), &SECTOR)?;
-    let damage = format!("page {root}: keys are out of order");
+    let damage = format!("page {root}: the page does not match its checksum");
     for tool in
         ["defrag --data-dir=data", "hashkv data/member/snap/db", "snapshot status data/member/snap/db"]
     {

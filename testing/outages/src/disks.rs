@@ -56,7 +56,11 @@ fn corrupt(site: &Site) -> Outcome {
     let [mut a, _b, mut c] = cluster(site, &["--corrupt-check-time=5s"])?;
     c.run(&format!("etcdctl put marker {MARKER}"))?;
     c.terminate()?;
-    damage(&c.data_dir.join("member/snap/db"))?;
+    let db = c.data_dir.join("member/snap/db");
+    damage(&db)?;
+    // Without the seals, as after a commit by etcd, no checksum covers the page that holds this small store.
+    let file = fs::File::options().write(true).open(&db)?;
+    [88, 4096 + 88].into_iter().try_for_each(|seal| file.write_all_at(&[0; 36], seal))?;
     c.start()?;
     let help = a.suffers(READ_ONLY, &["CORRUPT", "etcdctl member remove", "etcdctl member add"])?;
     a.run(remedy::command(&help, "etcdctl endpoint hashkv")?)?;

@@ -1,5 +1,5 @@
 //! Data directories and snapshots of the release open whole in the new build and in Go's etcd. Those of the new build
-//! open whole in the release and in Go's etcd.
+//! open whole in the release and in Go's etcd, and in the new build again after those have written to them.
 
 use std::fs;
 use std::path::Path;
@@ -35,13 +35,13 @@ const READ: &str = r#"
 "#;
 
 pub fn check(builds: &Builds, root: &Path) -> Outcome<String> {
-    check_writer(&builds.released, [&builds.new, &builds.go], &root.join("released"))?;
-    check_writer(&builds.new, [&builds.released, &builds.go], &root.join("new"))?;
+    check_writer(&builds.released, [&builds.new, &builds.go], &builds.new, &root.join("released"))?;
+    check_writer(&builds.new, [&builds.released, &builds.go], &builds.new, &root.join("new"))?;
     Ok("a killed and a stopped member's directory and a snapshot open whole, in both directions and in etcd"
         .to_owned())
 }
 
-fn check_writer(writer: &Programs, readers: [&Programs; 2], root: &Path) -> Outcome {
+fn check_writer(writer: &Programs, readers: [&Programs; 2], new: &Programs, root: &Path) -> Outcome {
     let mut member = Member::new("a", writer, root)?;
     member.flag("--snapshot-count=7").flag("--bcrypt-cost=4");
     start(&mut member)?;
@@ -74,9 +74,28 @@ fn check_writer(writer: &Programs, readers: [&Programs; 2], root: &Path) -> Outc
                     "after `{prepare}`, {reader} answers differently from {writer}:\n{difference}"
                 ));
             }
+            if writer.etcd == new.etcd {
+                check_return(&mut member)?;
+            }
         }
     }
     Ok(())
+}
+
+/// Lets the running program write, which removes some of the pages' checksums. `member.programs` must then add them
+/// again, and find no damage.
+fn check_return(member: &mut Member) -> Outcome {
+    succeed(member, "etcdctl --user=root:secret put /key/3 again")?;
+    let expected = succeed(member, READ)?;
+    member.terminate()?;
+    let sealings = |member: &Member| member.log().matches("added checksums to the database file").count();
+    let before = sealings(member);
+    start(member)?;
+    if succeed(member, READ)? != expected || sealings(member) != before + 1 {
+        return Err(member.failure("the data has changed, or has got no checksums".to_owned()));
+    }
+    member.terminate()?;
+    succeed(member, "etcdutl snapshot status data/member/snap/db").map(drop)
 }
 
 fn start(member: &mut Member) -> Outcome {

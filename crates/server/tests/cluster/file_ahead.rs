@@ -73,13 +73,13 @@ fn a_file_ahead_of_its_log_is_accepted_only_if_etcd_wrote_it() {
     });
 }
 
-/// Makes the database file look written by bbolt, by zeroing the signature after the first 80 bytes of each
-/// meta page.
+/// Makes the database file look written by bbolt, by zeroing the signature and the seal after the first 80 bytes of
+/// each meta page.
 fn unsign(disk: &MemDisk) {
     let path = Path::new("/data/member/snap/db");
     let mut file = disk.read(path).expect("read");
     for page in [0, 4096] {
-        file[page + 80..page + 88].fill(0);
+        file[page + 80..page + 128].fill(0);
     }
     disk.write(path, &file).expect("written");
 }
