@@ -129,7 +129,8 @@ impl TestMember {
     pub async fn beside_with(other: &str, config: PeerConfig) -> TestMember {
         let site = Site::of(Scheme::Http, config);
         let cluster = [site.url.clone(), other.to_owned()];
-        site.start(&cluster, ClusterState::New).await
+        // A member that may repair itself would first ask the other for its members, which a fake does not answer.
+        site.start_with(&cluster, ClusterState::New, |config| config.auto_repair = false).await
     }
 
     pub fn server(&self) -> &Server {

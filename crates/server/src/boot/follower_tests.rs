@@ -54,6 +54,12 @@ impl Follower {
         let environment = Environment { disk, clock: Clock::simulated(), ..Environment::default() };
         let (server, stages) = Stages::assemble(config, environment, runtime.handle()).expect("it starts");
         let leader = *ids.iter().find(|id| **id != server.member_id().0).expect("there are others");
+        stages
+            .shared
+            .consensus
+            .to_raft
+            .enqueue(RaftInput::Trust(membership::MemberId(leader)))
+            .expect("it runs");
         let at_start = ConfState::of_voters(ids.iter().copied());
         let of_snapshot = ConfState::of_voters(ids.into_iter().chain([LATER]));
         Follower { server, stages, _runtime: runtime, leader, at_start, of_snapshot }

@@ -56,6 +56,7 @@ impl Site {
         let mut config = Config::single("m1", "/data".into());
         config.initial_advertise_peer_urls = vec![url(1)];
         config.initial_cluster = (1..=members).map(|n| (format!("m{n}"), url(n))).collect();
+        config.auto_repair = false;
         let site = Site { config, disk: MemDisk::new() };
         let mut wal = site.boot().unwrap().wal;
         write(&mut wal);
@@ -114,7 +115,10 @@ impl Site {
         let before = files();
         let error = self.boot().err().expect("the start fails");
         assert!(files() == before, "the failed start changed the log");
-        error
+        match error {
+            BootError::Unrepaired { error, .. } => *error,
+            error => error,
+        }
     }
 
     fn evidence(&self) -> Evidence {

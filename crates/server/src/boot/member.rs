@@ -372,6 +372,8 @@ fn share(
         batches_to_backend,
         to_backend,
     };
+    let is_newcomer =
+        config.auto_repair && booted.origin == Origin::EmptyDirectory && booted.hard_state.term == Term(1);
     let local = Arc::new(Local {
         page_checks: Default::default(),
         conditions: Conditions::new(clock.clone(), metrics.server.condition.clone()),
@@ -379,7 +381,7 @@ fn share(
         member_id,
         cluster_id: booted.cluster_id,
         origin: booted.origin,
-        is_newcomer: booted.origin == Origin::EmptyDirectory && booted.hard_state.term == Term(1),
+        is_newcomer,
         clock,
         disk: booted.disk.clone(),
         repair: RepairState::new(disk, booted.repair.take()),

@@ -126,6 +126,17 @@ impl Dir<'_> {
         if Obstacle::find(self.config, me.id, &answer.members).is_some() || self.is_recurring() {
             return Ok(None);
         }
+        // This process does not serve its peer URLs yet. An answer comes from the real member, whose flags were copied.
+        let asked: Vec<_> =
+            me.peer_urls.iter().map(|url| self.network.ask_members(url, ASK_LIMIT / 2)).collect();
+        if asked.into_iter().any(|asked| self.runtime.block_on(asked).is_ok()) {
+            return Err(BootError::Config(format!(
+                "member {} has already been bootstrapped, and runs at {}: this process has the same \
+                 --initial-advertise-peer-urls",
+                me.id,
+                me.peer_urls.join(",")
+            )));
+        }
         self.refuse_file_without_log()?;
         wal::check_vacant(self.disk.as_ref(), &self.wal_dir)?;
         let marker = Marker {

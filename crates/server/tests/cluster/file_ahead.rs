@@ -59,8 +59,9 @@ fn a_new_cluster_can_be_forced_from_a_file_ahead_of_its_log() {
 fn a_file_ahead_of_its_log_is_accepted_only_if_etcd_wrote_it() {
     runtime().block_on(async {
         let (mut cluster, late) = with_file_ahead().await;
+        let unrepaired = Config { auto_repair: false, ..config(late) };
         let refused =
-            cluster.try_start(config(late), late).await.expect_err("it would vote without what it promised");
+            cluster.try_start(unrepaired, late).await.expect_err("it would vote without what it promised");
         assert!(refused.to_string().contains("it has lost entries"), "{refused}");
         unsign(&cluster.disks[late]);
         for round in 0..2 {

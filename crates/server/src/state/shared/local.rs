@@ -27,7 +27,8 @@ pub struct Local {
     pub member_id: MemberId,
     pub cluster_id: ClusterId,
     pub origin: Origin,
-    /// Whether the member started with only the entries that found a cluster, and had never heard of a later term.
+    /// Whether the member must ask its peers before it answers them (`tasks/newcomer.rs`). It has founded a cluster, has
+    /// heard of no later term, and may repair itself.
     pub is_newcomer: bool,
     pub clock: Clock,
     pub disk: Arc<dyn Disk>,
