@@ -345,7 +345,8 @@ impl Pages {
         if let Some(crc) = at.crc.filter(|_| self.is_check_due(at)) {
             self.verify(at.id, bytes, crc)?;
             if self.checks == Checks::UnlessRecent {
-                self.checked.insert(at.id);
+                // A value may begin in an overflow page.
+                (at.id..=at.id + u64::from(read_u32(bytes, 12))).for_each(|id| self.checked.insert(id));
             }
         }
         Page::parse(at, bytes, at.id * u64::from(self.page_size))

@@ -122,3 +122,25 @@ impl CompactionJob {
         self.remaining() == 0
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn job(revision: u64, garbage: &[u64]) -> CompactionJob {
+        let put = |main: &u64| RecordKey::put(RevisionPair::new(Revision::new(*main).unwrap(), 0));
+        let revision = Revision::new(revision).unwrap();
+        CompactionJob { revision, garbage: garbage.iter().map(put).collect(), done: 0 }
+    }
+
+    #[test]
+    fn a_paused_job_keeps_its_failed_slice_and_takes_over_a_later_job() {
+        let mut paused = job(9, &[2, 3, 5, 7]);
+        paused.next_slice(1);
+        let failed = paused.next_slice(2).len();
+        paused.put_back(failed);
+        paused.absorb(job(20, &[4, 7, 11]));
+        assert_eq!(paused.revision().get(), 20);
+        assert_eq!(paused.next_slice(10), job(20, &[3, 4, 5, 7, 11]).garbage);
+    }
+}
