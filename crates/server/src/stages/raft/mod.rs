@@ -22,6 +22,7 @@ use membership::MemberId;
 use raft::{
     Acknowledgement, ConfChangeV2, ConfState, Entry, HardState, Index, MemoryStorage, Message, MessageType,
     Persist, PersistAck, Progress, RawNode, Ready, Role, Snapshot, SoftState, Standing, Storage, Synced,
+    Term,
 };
 use tokio::sync::mpsc;
 
@@ -200,7 +201,9 @@ impl RaftStage {
         let proves_loss = message.kind == MessageType::Heartbeat
             && message.commit > self.node.last_index()
             && self.consensus.may_be_alone_by_mistake();
-        message.term >= status.hard_state.term && !follows && !proves_loss
+        // Forwarded proposals and reads have no term. They must not reach a cluster that was founded by mistake.
+        let takes_effect = message.term == Term::ZERO || message.term >= status.hard_state.term;
+        takes_effect && !follows && !proves_loss
     }
 
     fn handle(&mut self, input: RaftInput) {
