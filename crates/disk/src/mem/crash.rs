@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use super::MemDisk;
 use super::record::Op;
@@ -239,7 +240,7 @@ fn make_inode(tree: &mut Tree, inode: InodeId, is_dir: bool) {
     let made = tree.push(if is_dir {
         Inode::Dir(Default::default())
     } else {
-        Inode::File(Content::Heap(Vec::new()))
+        Inode::File(Content::Heap(Arc::default()))
     });
     assert_eq!(made, inode, "inodes are numbered in creation order");
 }

@@ -175,7 +175,7 @@ impl State {
 
     fn create(&mut self, dir: InodeId, name: std::ffi::OsString, is_dir: bool) -> InodeId {
         let made =
-            if is_dir { Inode::Dir(Default::default()) } else { Inode::File(Content::Heap(Vec::new())) };
+            if is_dir { Inode::Dir(Default::default()) } else { Inode::File(Content::Heap(Arc::default())) };
         let inode = self.tree.push(made);
         self.tree.dir_mut(dir).insert(name.clone(), inode);
         self.record(|| Op::Create { dir, name, inode, is_dir });

@@ -96,7 +96,7 @@ impl Recording {
         for (op, _) in self.ops.iter_mut().zip(refused).filter(|(_, refused)| *refused) {
             *op = Op::Discarded;
         }
-        let mut content = self.base.file(file).cloned().unwrap_or(Content::Heap(Vec::new()));
+        let mut content = self.base.file(file).cloned().unwrap_or(Content::Heap(Arc::default()));
         for op in &self.ops {
             match op {
                 Op::Write { inode, offset, data } if *inode == file => content.write_at(data, *offset),

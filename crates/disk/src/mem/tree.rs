@@ -126,15 +126,24 @@ pub(super) fn names(path: &Path) -> io::Result<Vec<&OsStr>> {
 
 /// A file's bytes: on the heap until the file is mapped, then in a memfd.
 pub(super) enum Content {
-    Heap(Vec<u8>),
-    Mapped { file: fs::File, mapping: Arc<Reservation>, reserve_bytes: u64, len: u64 },
+    /// Clones share the bytes until one of them writes, so copying a disk is cheap.
+    Heap(Arc<Vec<u8>>),
+    Mapped {
+        file: fs::File,
+        mapping: Arc<Reservation>,
+        reserve_bytes: u64,
+        len: u64,
+    },
 }
 
 impl Clone for Content {
     fn clone(&self) -> Content {
+        if let Content::Heap(bytes) = self {
+            return Content::Heap(bytes.clone());
+        }
         let mut bytes = vec![0; self.len() as usize];
         self.read_at(&mut bytes, 0).expect("a memory file reads back");
-        Content::Heap(bytes)
+        Content::Heap(Arc::new(bytes))
     }
 }
 
@@ -162,6 +171,7 @@ impl Content {
         let end = offset + buf.len() as u64;
         match self {
             Content::Heap(bytes) => {
+                let bytes = Arc::make_mut(bytes);
                 if (bytes.len() as u64) < end {
                     bytes.resize(end as usize, 0);
                 }
@@ -177,7 +187,7 @@ impl Content {
 
     pub(super) fn set_len(&mut self, new_len: u64) -> io::Result<()> {
         match self {
-            Content::Heap(bytes) => bytes.resize(new_len as usize, 0),
+            Content::Heap(bytes) => Arc::make_mut(bytes).resize(new_len as usize, 0),
             Content::Mapped { file, len, .. } => {
                 file.set_len(new_len)?;
                 *len = new_len;
