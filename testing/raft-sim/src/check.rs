@@ -260,7 +260,7 @@ fn check_quorum_holds(leader: &Member, all: &[Member], index: Index, term: Term)
     let Some(running) = &leader.running else { return Ok(()) };
     let voters = &running.node.configuration().voters;
     let result = voters.vote_result(|id| {
-        Some(all.iter().any(|member| member.id == id && member.holds_durably(index, term)))
+        Some(all.iter().any(|member| member.id == id && member.has_held_durably(index, term)))
     });
     if result == VoteResult::Won {
         return Ok(());

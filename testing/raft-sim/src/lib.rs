@@ -9,7 +9,7 @@
 //! | election safety | one leader per term, and not the same member again after a restart |
 //! | log matching | an entry's index and term determine its content and the term before it |
 //! | leader completeness | a leader holds everything that was committed in earlier terms |
-//! | commit rule | an entry that a leader commits is durable on a quorum |
+//! | commit rule | an entry that a leader commits is durable on a quorum, or was until a member was emptied |
 //! | durable before sent | a member's vote is on its disk when it grants or requests a vote |
 //! | durable before applied | an entry is on a member's disk when it is released for applying |
 //! | stable log | reporting a finished write changes no entry of the core's log |
@@ -17,7 +17,7 @@
 //! | no stale read | a read's index is not below any commit index at the time of the call |
 //!
 //! Then all faults stop. Within a bounded number of rounds the cluster must elect a leader, commit, bring all
-//! members up to date and answer a read.
+//! members up to date, repair the emptied ones and answer a read.
 
 pub mod check;
 pub mod member;
@@ -50,6 +50,7 @@ mod tests {
         assert!(total.snapshots > 10, "{total:?}");
         assert!(total.crashes > 50, "{total:?}");
         assert!(total.writes_lost > 20, "{total:?}");
+        assert!(total.repaired > 20, "{total:?}");
     }
 
     #[test]

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use raft::{
-    ConfChangeV2, ConfState, Entry, EntryId, HardState, Index, MemoryStorage, Message, NodeId, Persist,
-    PersistAck, RawNode, ReadState, Snapshot, Storage, Synced, Term,
+    Answer, ConfChangeV2, ConfState, Entry, EntryId, HardState, Index, Inquiry, MemoryStorage, Message,
+    NodeId, Persist, PersistAck, RawNode, ReadState, Snapshot, Standing, Storage, Synced, Term,
 };
 use support::random::Rng;
 
@@ -25,6 +25,14 @@ pub struct Machine {
 struct Disk {
     log: MemoryStorage,
     hard_state: HardState,
+    repair: Option<Repair>,
+}
+
+/// The step of a repair, which the server keeps in its marker.
+#[derive(Clone, Copy, Debug)]
+enum Repair {
+    Silent,
+    Refilling(Answer),
 }
 
 /// A write that the disk has not finished.
@@ -54,6 +62,8 @@ enum ToApply {
 pub struct Running {
     pub node: RawNode<MemoryStorage>,
     pub machine: Machine,
+    /// Present while the member is silent.
+    pub inquiry: Option<Inquiry>,
     writes: VecDeque<Write>,
     receipts: VecDeque<Receipt>,
     to_apply: VecDeque<ToApply>,
@@ -62,6 +72,8 @@ pub struct Running {
 pub struct Member {
     pub id: NodeId,
     disk: Disk,
+    /// The disks that the member had before it was emptied.
+    lost_disks: Vec<Disk>,
     pub running: Option<Running>,
     /// Number of starts so far.
     pub incarnation: u64,
@@ -84,7 +96,7 @@ pub struct Output {
 
 impl Member {
     pub fn new(id: NodeId, plan: &Plan) -> Member {
-        let mut disk = Disk { log: MemoryStorage::new(), hard_state: HardState::default() };
+        let mut disk = Disk::empty(None);
         if id <= plan.founders {
             match plan.founding {
                 Founding::Snapshot => found_by_snapshot(&mut disk, plan),
@@ -94,6 +106,7 @@ impl Member {
         Member {
             id,
             disk,
+            lost_disks: Vec::new(),
             running: None,
             incarnation: 0,
             has_slow_disk: false,
@@ -108,11 +121,18 @@ impl Member {
         storage.set_hard_state(self.disk.hard_state);
         let machine = self.disk_machine();
         let config = raft::Config { applied: machine.applied, ..plan.config(self.id, seed) };
-        let node = RawNode::new(config, storage)?;
+        let mut node = RawNode::new(config, storage)?;
+        node.set_standing(match self.disk.repair {
+            None => Standing::Voting,
+            Some(Repair::Silent) => Standing::Silent,
+            Some(Repair::Refilling(_)) => Standing::Abstaining,
+        });
         self.incarnation += 1;
+        let inquiry = (node.standing() == Standing::Silent).then(|| Inquiry::new(self.id, self.incarnation));
         self.running = Some(Running {
             node,
             machine,
+            inquiry,
             writes: VecDeque::new(),
             receipts: VecDeque::new(),
             to_apply: VecDeque::new(),
@@ -143,6 +163,32 @@ impl Member {
             self.disk.log.append(&torn.entries[..count]);
         }
         running.writes.len() as u64
+    }
+
+    /// Stops the member, and replaces its disk with an empty one. The next start is silent.
+    pub fn empty(&mut self) {
+        self.running = None;
+        self.lost_disks.push(std::mem::replace(&mut self.disk, Disk::empty(Some(Repair::Silent))));
+    }
+
+    /// Stops a silent member, and prepares the log that the leader of `answer` refills.
+    pub fn begin_refill(&mut self, answer: Answer) {
+        self.running = None;
+        self.disk = Disk { hard_state: answer.hard_state(), ..Disk::empty(Some(Repair::Refilling(answer))) };
+    }
+
+    /// Ends the refill and returns `true` if the answer's index is applied, and is committed on the disk.
+    pub fn end_refill(&mut self) -> bool {
+        let (Some(Repair::Refilling(answer)), Some(running)) = (self.disk.repair, &self.running) else {
+            return false;
+        };
+        let is_done = running.machine.applied.min(self.disk.hard_state.commit) >= answer.index;
+        self.disk.repair.take_if(|_| is_done).is_some()
+    }
+
+    /// Returns `false` during a repair.
+    pub fn votes(&self) -> bool {
+        self.disk.repair.is_none()
     }
 
     pub fn has_write(&self) -> bool {
@@ -324,7 +370,12 @@ impl Member {
 
     /// Returns whether the disk holds this entry or a snapshot that covers it.
     pub fn holds_durably(&self, index: Index, term: Term) -> bool {
-        index < self.disk.log.first_index() || self.disk.log.term(index) == Ok(term)
+        self.disk.holds(index, term)
+    }
+
+    /// Like [`Member::holds_durably`], but also counts lost disks, whose acknowledgements may still be in flight.
+    pub fn has_held_durably(&self, index: Index, term: Term) -> bool {
+        self.holds_durably(index, term) || self.lost_disks.iter().any(|disk| disk.holds(index, term))
     }
 }
 
@@ -365,6 +416,14 @@ impl Running {
 }
 
 impl Disk {
+    fn empty(repair: Option<Repair>) -> Disk {
+        Disk { log: MemoryStorage::new(), hard_state: HardState::default(), repair }
+    }
+
+    fn holds(&self, index: Index, term: Term) -> bool {
+        index < self.log.first_index() || self.log.term(index) == Ok(term)
+    }
+
     fn write(&mut self, write: &Write) {
         put_into_storage(&mut self.log, &write.entries, write.snapshot.as_ref());
         if let Some(hard_state) = write.hard_state {

@@ -2,6 +2,7 @@
 
 mod leader_faults;
 mod recovery;
+mod repair;
 
 use std::fmt;
 
@@ -42,6 +43,7 @@ enum Event {
     SlowDisk,
     Pause,
     Resume,
+    Empty,
 }
 
 /// Counters that show how much a run exercised.
@@ -57,6 +59,9 @@ pub struct Report {
     pub crashes: u64,
     pub writes_lost: u64,
     pub delivered: u64,
+    pub emptied: u64,
+    /// Emptied members that vote again.
+    pub repaired: u64,
     /// Runs that ended stranded, see [`World::is_stranded`].
     pub stranded: u64,
 }
@@ -83,6 +88,8 @@ impl Report {
         self.crashes += other.crashes;
         self.writes_lost += other.writes_lost;
         self.delivered += other.delivered;
+        self.emptied += other.emptied;
+        self.repaired += other.repaired;
         self.stranded += other.stranded;
     }
 }
@@ -103,17 +110,22 @@ pub fn repeat_command(seed: u64, steps: u64) -> String {
     format!("repeat with: cargo run -p raft-sim -- --seeds 1 --steps {steps} --seed {seed}")
 }
 
-/// Runs one seed: `steps` events under faults, then recovery.
+/// Runs one seed: `steps` events under faults, then recovery. Every third seed has as many events again before the
+/// recovery, in which members are also emptied.
 pub fn run(seed: u64, steps: u64) -> Result<Report, Failure> {
     let mut world = World::new(seed);
-    for step in 0..steps {
+    let end = if seed.is_multiple_of(3) { 2 * steps } else { steps };
+    for step in 0..end {
+        if step == steps {
+            world.begin_emptying();
+        }
         if let Err(violation) = world.step() {
             return Err(Failure { seed, steps, step, violation, cluster: world.describe() });
         }
     }
     match world.recover() {
         Ok(()) => Ok(world.report()),
-        Err(violation) => Err(Failure { seed, steps, step: steps, violation, cluster: world.describe() }),
+        Err(violation) => Err(Failure { seed, steps, step: end, violation, cluster: world.describe() }),
     }
 }
 
@@ -123,6 +135,7 @@ pub struct World {
     members: Vec<Member>,
     network: Network,
     paused: Option<Paused>,
+    empties_members: bool,
     checker: Checker,
     weights: Vec<(u64, Event)>,
     next_payload: u64,
@@ -176,6 +189,7 @@ impl World {
             members,
             network: Network::default(),
             paused: None,
+            empties_members: false,
             checker: Checker::default(),
             weights,
             next_payload: 1,
@@ -209,7 +223,7 @@ impl World {
                 }
                 return Ok(());
             }
-            Event::Tick => self.with_node(at, |node, _| node.tick()),
+            Event::Tick => self.tick(at)?,
             Event::Disk => self.disk_turn(at)?,
             Event::Apply => return self.apply_turn(at),
             Event::Propose => self.propose(at),
@@ -243,6 +257,7 @@ impl World {
             Event::SlowDisk => self.members[at].has_slow_disk ^= true,
             Event::Pause => self.pause_leader(),
             Event::Resume => return self.resume(),
+            Event::Empty => self.empty(at),
         }
         self.check_member(at)?;
         // Sometimes leave the effects pending, as a busy driver would.
@@ -326,10 +341,12 @@ impl World {
             self.checker.appended(id, *term_before, entries)?;
         }
         self.checker.handed_out(&self.members[at], &output.committed)?;
-        for read in &output.reads {
+        // A late answer to an inquiry has a longer context. The server ignores it, too.
+        for read in output.reads.iter().filter(|read| read.request_context.len() == size_of::<u64>()) {
             self.checker.read_answered(id, read)?;
         }
         self.send_all(at, output.messages)?;
+        self.end_refill_if_done(at);
         self.check_member(at)
     }
 
@@ -385,6 +402,7 @@ impl World {
     fn deliver(&mut self, Envelope { sender, message }: Envelope) -> Result<(), Violation> {
         let at = message.to as usize - 1;
         let is_snapshot = message.kind == MessageType::Snap;
+        self.inquire(at, &message);
         let Some(running) = &mut self.members[at].running else {
             let lost = Envelope { sender, message };
             self.lose(&lost);
@@ -413,7 +431,11 @@ impl World {
         }
         let count = 1 + self.rng.index(3);
         let messages = member.finish_writes(count);
+        let has_voted = messages.iter().any(|it| it.kind == MessageType::VoteResp && !it.reject);
         self.send_all(at, messages)?;
+        if has_voted {
+            self.maybe_empty_voter(at);
+        }
         let member = &mut self.members[at];
         if self.plan.late_receipts != Some(member.id) {
             member.deliver_receipts(usize::MAX)
@@ -548,8 +570,9 @@ impl World {
             text.push_str(&match &member.running {
                 None => format!("\n  {}: down", member.id),
                 Some(running) => format!(
-                    "\n  {}: {:?} last {} applied {} in {:?}",
+                    "\n  {}: {:?} {:?} last {} applied {} in {:?}",
                     member.id,
+                    running.node.standing(),
                     running.node.basic_status(),
                     running.node.last_index(),
                     running.machine.applied,

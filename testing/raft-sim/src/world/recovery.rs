@@ -72,7 +72,7 @@ impl World {
 
     fn healthy_round(&mut self) -> Result<(), Violation> {
         for at in 0..self.members.len() {
-            self.with_node(at, |node, _| node.tick());
+            self.tick(at)?;
             self.pump(at)?;
         }
         // Enough iterations to complete the requests, writes and responses of one tick.
@@ -119,7 +119,8 @@ impl World {
             self.propose(at);
         }
         let is_level = |member: &Member| {
-            let level = member.running.as_ref().is_some_and(|it| it.machine.applied == last);
+            let level =
+                member.running.as_ref().is_some_and(|it| it.machine.applied == last) && member.votes();
             level || !conf_state.contains(member.id)
         };
         if goal.rounds_with_leader < 10 || !self.members.iter().all(is_level) {
@@ -140,8 +141,13 @@ impl World {
     /// It occurs when a leader removes or demotes itself and leaves before all remaining voters learn of the
     /// commit. Voters on the old configuration need its vote, but it is stopped or has a longer log. Voters
     /// on the new configuration have logs too short to win.
+    ///
+    /// An emptied member needs a new leader. So it is stranded too if only the present leader could be elected.
     fn is_stranded(&self) -> bool {
-        self.leader().is_none() && !self.members.iter().any(|member| self.can_win(member))
+        let leader = self.leader();
+        let awaits_repair = |member: &Member| !member.votes() && self.newest_membership.1.contains(member.id);
+        (leader.is_none() || self.members.iter().any(awaits_repair))
+            && !self.members.iter().any(|member| Some(member.id) != leader && self.can_win(member))
     }
 
     /// Returns whether the candidate's log is up to date enough to win a quorum of running voters.
@@ -150,10 +156,11 @@ impl World {
         let Some(running) = &candidate.running else { return false };
         let voters = &running.node.configuration().voters;
         let votes = voters.vote_result(|id| {
-            let their_last = self.members.iter().find(|member| member.id == id)?.last_entry()?;
+            let their_last =
+                self.members.iter().find(|member| member.id == id && member.votes())?.last_entry()?;
             Some((their_last.term, their_last.index) <= (last.term, last.index))
         });
-        voters.contains(candidate.id) && votes == VoteResult::Won
+        candidate.votes() && voters.contains(candidate.id) && votes == VoteResult::Won
     }
 
     fn newest_voters(&self) -> impl Iterator<Item = &Member> {
