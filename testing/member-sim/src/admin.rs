@@ -1,9 +1,10 @@
 //! Membership changes during a run: a new member joins as a learner and is promoted, then an old one leaves.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use membership::MemberId;
+use membership::{Cluster, MemberId};
 use parking_lot::Mutex;
 use server::{Error, JoinAs, Server};
 use tokio::time::sleep;
@@ -21,6 +22,25 @@ pub struct Orders {
     pub start: Option<usize>,
     /// Whether a change is in progress. Only one runs at a time.
     pub is_busy: bool,
+    /// The number of members that have lost data, and are not repaired yet.
+    pub harmed: usize,
+    /// The members whose removal was ordered. A removal that has timed out may still be committed.
+    leaving: BTreeSet<MemberId>,
+}
+
+impl Orders {
+    /// Returns the number of voters that remain after the ordered removals.
+    pub fn voters(&self, cluster: &Cluster) -> usize {
+        cluster.members().filter(|member| !member.is_learner && !self.leaving.contains(&member.id)).count()
+    }
+
+    /// Orders the removal of `id`, unless the voters with intact data might then be no majority.
+    fn order_removal(&mut self, id: MemberId, servers: &[Server]) -> bool {
+        let is_safe = |server: &Server| self.voters(&server.cluster()) > 2 * self.harmed + 1;
+        let may_leave = self.harmed == 0 || servers.iter().all(is_safe);
+        self.leaving.extend(may_leave.then_some(id));
+        may_leave
+    }
 }
 
 /// Adds the member `number` at `url`, and removes `leaving` once the new one votes.
@@ -35,6 +55,7 @@ pub async fn replace(
         && promote(&wires, id).await
         && wait_until_all_know_voter(&wires, id).await
         && let Some(leaving) = leaving
+        && orders.lock().order_removal(leaving, &wires.servers())
     {
         remove(&wires, leaving).await;
     }

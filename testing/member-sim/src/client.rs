@@ -47,6 +47,7 @@ fn failure(server: &Server, error: &Error) -> Outcome {
         Error::TooManyRequests
         | Error::NoLeader
         | Error::NeverProposed
+        | Error::Repairing
         | Error::LeaseNotFound
         | Error::LeaseExists
         | Error::KeyNotFound
@@ -59,6 +60,10 @@ fn failure(server: &Server, error: &Error) -> Outcome {
 }
 
 async fn execute(server: &Server, call: &Call) -> Result<Outcome, Error> {
+    // The real member refuses these calls in `api`.
+    if server.is_repairing() {
+        return Err(Error::Repairing);
+    }
     match call.clone() {
         Call::Put { key, value, lease } => {
             let put = PutRequest { key, value, lease, ..PutRequest::default() };

@@ -3,7 +3,7 @@
 //!
 //! It injects crashes that lose unsynced data, failing and stalled disks, lost, delayed and duplicated
 //! messages, partitions, pauses, false hints that a peer has exited, membership changes, small quotas and nearly
-//! full disks.
+//! full disks. It also empties members, damages their files, and crashes them during the repair (`world/repair.rs`).
 //!
 //! `member-sim [--seeds N] [--seed S] [--steps N] [--twice]` runs N seeds starting at S. A failure prints its
 //! seed, which reproduces it. `--twice` runs each seed twice and compares the reports.
@@ -11,6 +11,7 @@
 mod admin;
 mod check;
 mod client;
+mod damage;
 mod history;
 mod member;
 mod network;
@@ -78,10 +79,11 @@ fn main() -> ExitCode {
             }
         }
     }
-    if let Err(error) = progress::check_workload(&reports) {
+    if let Err(error) = progress::check_workload(&reports).and_then(|()| progress::check_repairs(&reports)) {
         eprintln!("{error}");
         return ExitCode::FAILURE;
     }
+    println!("{:?}", progress::repairs(&reports));
     println!("{} seeds in {:.1} s", options.seeds, started.elapsed().as_secs_f64());
     ExitCode::SUCCESS
 }

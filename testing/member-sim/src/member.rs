@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use crate::network::Wires;
 
 /// Small limits, so that a run rotates and purges WAL segments and sends snapshots.
-const LOG: wal::Options = wal::Options { segment_bytes: 16 << 10, zero_ahead_bytes: 512 };
+pub const LOG: wal::Options = wal::Options { segment_bytes: 16 << 10, zero_ahead_bytes: 512 };
 const SNAPSHOT_COUNT: u64 = 100;
 const CATCHUP_ENTRIES: u64 = 50;
 
@@ -26,6 +26,8 @@ pub struct Slot {
     pub config: Config,
     pub disk: MemDisk,
     pub process: Option<Process>,
+    /// The id with which the member last ran.
+    pub last_id: Option<MemberId>,
     /// The process is paused and takes no turns until this time.
     pub paused_until: Duration,
     /// This stage takes no turns until this time, as if it were overloaded or its disk had stalled.
@@ -53,7 +55,6 @@ impl Slot {
     pub fn new(number: usize, initial: &[usize], state: ClusterState, quota_bytes: Option<i64>) -> Slot {
         let mut config = Config::single(&format!("m{number}"), "/data".into());
         config.initial_advertise_peer_urls = vec![url(number)];
-        config.initial_cluster = initial.iter().map(|&n| (format!("m{n}"), url(n))).collect();
         config.initial_cluster_state = state;
         config.snapshot_count = SNAPSHOT_COUNT;
         config.snapshot_catchup_entries = CATCHUP_ENTRIES;
@@ -61,16 +62,24 @@ impl Slot {
         config.max_wals = 2;
         let disk = MemDisk::new();
         disk.start_recording();
-        Slot {
+        let mut slot = Slot {
             url: url(number),
             config,
             disk,
             process: None,
+            last_id: None,
             paused_until: Duration::ZERO,
             stalled: (Stage::Log, Duration::ZERO),
             is_retired: false,
             disk_fails: false,
-        }
+        };
+        slot.name_members(initial);
+        slot
+    }
+
+    /// Sets `--initial-cluster`.
+    pub fn name_members(&mut self, numbers: &[usize]) {
+        self.config.initial_cluster = numbers.iter().map(|&n| (format!("m{n}"), url(n))).collect();
     }
 
     pub fn id(&self) -> Option<MemberId> {
@@ -78,6 +87,18 @@ impl Slot {
     }
 
     pub fn start(&mut self, wires: &Wires, clock: &Clock, runtime: &Handle) -> Result<(), BootError> {
+        let (server, stages) = self.assemble(wires, clock, runtime)?;
+        self.launch(server, stages, wires, runtime);
+        Ok(())
+    }
+
+    /// Reads the data directory. No other member learns of this start before [`Slot::launch`].
+    pub fn assemble(
+        &self,
+        wires: &Wires,
+        clock: &Clock,
+        runtime: &Handle,
+    ) -> Result<(Server, Stages), BootError> {
         let environment = Environment {
             disk: Arc::new(self.disk.clone()),
             network: Arc::new(wires.end_of(&self.url)),
@@ -87,11 +108,14 @@ impl Slot {
         };
         let config = self.config.clone();
         // Use a separate thread, because startup may block on peer requests. The simulation waits for it.
-        let assembled = std::thread::scope(|scope| {
+        std::thread::scope(|scope| {
             let assembling = scope.spawn(|| Stages::assemble(config, environment, runtime));
             assembling.join().expect("assembling does not panic")
-        });
-        let (server, mut stages) = assembled?;
+        })
+    }
+
+    pub fn launch(&mut self, server: Server, mut stages: Stages, wires: &Wires, runtime: &Handle) {
+        self.last_id = Some(server.member_id());
         wires.join(&self.url, &server);
         stages.begin();
         let mut tasks = stages.start_tasks(runtime);
@@ -99,35 +123,53 @@ impl Slot {
         tasks.spawn_on(async move { publishing.become_ready().await }, runtime);
         let observer = observe(&server);
         self.process = Some(Process { server, stages, tasks, observer });
-        Ok(())
     }
 
-    /// Simulates a power cut, which loses all, none or a random subset of the unsynced writes.
+    /// Cuts the power of a running member.
     pub fn crash(&mut self, wires: &Wires, rng: &mut Rng) {
-        match rng.index(3) {
-            0 => self.stop(wires, |_| false),
-            1 => self.stop(wires, |_| true),
-            _ => self.stop(wires, |_| rng.chance(500)),
+        if self.process.is_some() {
+            self.crash_at(self.disk.op_count(), wires, rng);
         }
-        self.disk_fails = false;
+    }
+
+    /// Simulates a power cut after the first `point` disk operations, which loses all, none or a random subset of the
+    /// unsynced writes.
+    pub fn crash_at(&mut self, point: usize, wires: &Wires, rng: &mut Rng) {
+        let image = match rng.index(3) {
+            0 => self.image_at(point, |_| false),
+            1 => self.image_at(point, |_| true),
+            _ => self.image_at(point, |_| rng.chance(500)),
+        };
+        self.replace_disk(wires, image);
     }
 
     /// Kills the process without losing any writes.
     pub fn end(&mut self, wires: &Wires) {
-        self.stop(wires, |_| true);
+        if self.process.is_some() {
+            self.replace_disk(wires, self.image(|_| true));
+        }
     }
 
-    /// Stops the process and replaces the disk with a crash image. Leftovers of the process, such as pending
-    /// calls, can then only touch the old disk.
-    fn stop(&mut self, wires: &Wires, survives: impl FnMut(usize) -> bool) {
-        let Some(mut process) = self.process.take() else { return };
-        process.tasks.abort_all();
-        wires.leave(process.server.member_id());
-        let recording = self.disk.recording();
-        let crash = recording.crash_at(recording.last_point());
+    /// Stops the process and gives the member another disk. Leftovers of the process, such as pending calls, can then
+    /// only touch the old disk.
+    pub fn replace_disk(&mut self, wires: &Wires, disk: MemDisk) {
+        if let Some(mut process) = self.process.take() {
+            process.tasks.abort_all();
+            wires.leave(process.server.member_id());
+        }
+        disk.start_recording();
+        (self.disk, self.disk_fails) = (disk, false);
+    }
+
+    /// Returns a copy of the disk with those unsynced writes that `survives` selects.
+    pub fn image(&self, survives: impl FnMut(usize) -> bool) -> MemDisk {
+        self.image_at(self.disk.op_count(), survives)
+    }
+
+    pub fn image_at(&self, point: usize, survives: impl FnMut(usize) -> bool) -> MemDisk {
+        let crash = self.disk.recording().crash_at(point);
         let survived: Vec<bool> = (0..crash.pending().len()).map(survives).collect();
-        self.disk = crash.image(&survived).disk;
-        self.disk.start_recording();
+        crash.image(&survived).disk
     }
 }
 
@@ -140,6 +182,10 @@ impl Process {
     /// Runs the background workers that are due.
     pub fn turn_workers(&mut self) {
         self.stages.turn_workers();
+    }
+
+    pub fn expire_page_checks(&self) {
+        self.stages.expire_page_checks();
     }
 
     /// Returns the watch events since the last call, in batches of whole revisions.

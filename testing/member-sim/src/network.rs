@@ -1,6 +1,6 @@
 //! The simulated network. It delays, drops, duplicates and reorders messages, and its links can be cut.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +15,9 @@ use support::random::Rng;
 /// Maximum delay of most messages. One in 200 may take up to the long delay.
 const DELAY_MICROS_MAX: usize = 3_000;
 const LONG_DELAY_MICROS_MAX: usize = 300_000;
+
+/// The pause between two examinations of a stranger, as in `peer`.
+const EXAMINATION_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub struct Wires {
@@ -32,6 +35,14 @@ pub struct State {
     pub loss: u64,
     pub duplicates: u64,
     pub delivered: u64,
+    /// The member that has last granted a vote.
+    voter: Option<MemberId>,
+    /// A member that has founded a cluster by mistake. The operator does not call it.
+    pub astray: Option<MemberId>,
+    /// When a running member may next examine a stranger, by the ids of both.
+    next_examination: BTreeMap<(MemberId, MemberId), Duration>,
+    /// Selects the messages that a scripted test keeps in flight.
+    holds: Box<dyn Fn(&Message) -> bool + Send>,
 }
 
 struct InFlight {
@@ -39,6 +50,15 @@ struct InFlight {
     from: MemberId,
     to: MemberId,
     payload: Payload,
+}
+
+impl InFlight {
+    fn message(&self) -> Option<&Message> {
+        match &self.payload {
+            Payload::Message(message) => Some(message),
+            Payload::Snapshot(..) | Payload::Lost(_) => None,
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -59,6 +79,10 @@ impl Wires {
             loss: 0,
             duplicates: 0,
             delivered: 0,
+            voter: None,
+            astray: None,
+            next_examination: BTreeMap::new(),
+            holds: Box::new(|_| false),
         };
         Wires { state: Arc::new(Mutex::new(state)) }
     }
@@ -71,6 +95,7 @@ impl Wires {
     pub fn leave(&self, id: MemberId) {
         let mut state = self.state.lock();
         state.members.servers.remove(&id);
+        state.next_examination.retain(|(examiner, _), _| *examiner != id);
         let others: Vec<MemberId> = state.members.servers.keys().copied().collect();
         for other in others {
             if !state.cut.contains(&(id, other)) {
@@ -95,10 +120,37 @@ impl Wires {
         self.state.lock().members.servers.values().cloned().collect()
     }
 
-    /// Returns a random running member.
+    /// Returns a random member that serves clients.
     pub fn any_server(&self) -> Option<Server> {
-        let running = self.servers();
-        self.state.lock().rng.choose(&running).cloned()
+        let mut serving = self.servers();
+        let mut state = self.state.lock();
+        serving.retain(|server| !server.is_repairing() && Some(server.member_id()) != state.astray);
+        state.rng.choose(&serving).cloned()
+    }
+
+    /// Returns the member that has last granted a vote, if any has since the last call.
+    pub fn take_voter(&self) -> Option<MemberId> {
+        self.state.lock().voter.take()
+    }
+
+    /// Delays the raft messages that `from` has in flight.
+    pub fn delay_from(&self, from: MemberId, delay: Duration) {
+        let mut state = self.state.lock();
+        for in_flight in state.in_flight.iter_mut().filter(|it| it.from == from && it.message().is_some()) {
+            in_flight.due += delay;
+        }
+    }
+
+    /// Keeps the messages that `holds` selects in flight, and releases all others.
+    #[cfg(test)]
+    pub fn hold(&self, holds: impl Fn(&Message) -> bool + Send + 'static) {
+        self.state.lock().holds = Box::new(holds);
+    }
+
+    /// Returns whether a message of this kind is in flight.
+    #[cfg(test)]
+    pub fn carries(&self, kind: MessageType) -> bool {
+        self.state.lock().in_flight.iter().filter_map(InFlight::message).any(|message| message.kind == kind)
     }
 
     pub fn cut(&self, from: MemberId, to: MemberId) {
@@ -126,8 +178,9 @@ impl Wires {
         let (in_flight, server) = {
             let mut state = self.state.lock();
             let now = state.clock.elapsed();
+            let is_due = |it: &InFlight| it.due <= now && !it.message().is_some_and(&state.holds);
             let due: Vec<usize> =
-                (0..state.in_flight.len()).filter(|&at| state.in_flight[at].due <= now).collect();
+                (0..state.in_flight.len()).filter(|&at| is_due(&state.in_flight[at])).collect();
             let Some(&at) = state.rng.choose(&due) else { return false };
             let in_flight = state.in_flight.swap_remove(at);
             let is_cut = state.cut.contains(&(in_flight.from, in_flight.to));
@@ -143,7 +196,10 @@ impl Wires {
         let InFlight { from, to, payload, .. } = in_flight;
         let sender = self.state.lock().members.servers.get(&from).cloned();
         match (payload, server) {
-            (Payload::Message(message), Some(server)) => drop(server.receive(message)),
+            (Payload::Message(message), Some(server)) => {
+                self.note_caller(&server, from);
+                server.receive(message).ok();
+            }
             (Payload::Message(_), None) => {
                 if let Some(sender) = sender {
                     sender.report_unreachable(to);
@@ -158,6 +214,24 @@ impl Wires {
                     sender.report_snapshot(to, status);
                 }
             }
+        }
+    }
+
+    /// Tells `server` of a sender outside its member list, and lets it examine a stranger, as `peer` does.
+    fn note_caller(&self, server: &Server, from: MemberId) {
+        if server.cluster().member(from).is_some() || server.is_removed(from) {
+            return;
+        }
+        let mut state = self.state.lock();
+        let urls = state.members.urls.iter().filter(|(_, id)| **id == from);
+        let urls: Vec<String> = urls.map(|(url, _)| url.clone()).collect();
+        server.note_caller(from, &urls);
+        let now = state.clock.elapsed();
+        let next = state.next_examination.entry((server.member_id(), from)).or_default();
+        if *next <= now && server.is_stranger(from) {
+            *next = now + EXAMINATION_PAUSE;
+            let server = server.clone();
+            tokio::spawn(async move { server.examine_stranger(from, &urls).await });
         }
     }
 
@@ -216,6 +290,9 @@ impl Link for WireEnd {
         let (from, to) = (MemberId(message.from), MemberId(message.to));
         // A forwarded message names its original sender, but travels over this member's link.
         let from = state.members.urls.get(&self.own_url).copied().unwrap_or(from);
+        if message.kind == MessageType::VoteResp && !message.reject {
+            state.voter = Some(from);
+        }
         state.enqueue(from, &Payload::Message(message), to);
     }
 

@@ -2,6 +2,12 @@
 
 use crate::history::{Call, Outcome, Record};
 use crate::world::Report;
+use crate::world::repair::{Event, Events};
+
+/// This many seeds must finish a repair.
+const SEEDS_FOR_A_REPAIR: usize = 20;
+/// This many seeds must reach every kind of damage, and crash at every step of a repair.
+const SEEDS_FOR_ALL_EVENTS: usize = 200;
 
 /// Returns true if a put and a linearizable read were acknowledged.
 pub fn quorum_served(records: &[Record]) -> bool {
@@ -22,6 +28,31 @@ pub fn check_workload(reports: &[Report]) -> Result<(), String> {
     Ok(())
 }
 
+/// Adds up the events of all repairs.
+pub fn repairs(reports: &[Report]) -> Events {
+    let mut total = Events::new();
+    for (event, count) in reports.iter().flat_map(|report| &report.repairs) {
+        *total.entry(*event).or_default() += count;
+    }
+    total
+}
+
+/// Fails if a series of runs lacks an event that so many seeds must reach.
+pub fn check_repairs(reports: &[Report]) -> Result<(), String> {
+    let mut missing = match reports.len() {
+        SEEDS_FOR_ALL_EVENTS.. => Event::expected(),
+        SEEDS_FOR_A_REPAIR.. => vec![Event::Repaired],
+        _ => Vec::new(),
+    };
+    let reached = repairs(reports);
+    missing.retain(|event| !reached.contains_key(event));
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("too little was checked: no run reached {missing:?}"))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -33,6 +64,16 @@ mod tests {
         assert_eq!(report.revisions, 1);
         assert!(check_workload(&[report]).is_err());
         assert!(check_workload(&[Report { calls: 9, acknowledged: 8, ..Report::default() }]).is_ok());
+    }
+
+    #[test]
+    fn a_long_series_must_reach_every_event_of_a_repair() {
+        let mut reports: Vec<Report> = (0..SEEDS_FOR_ALL_EVENTS).map(|_| Report::default()).collect();
+        reports[0].repairs = Event::expected().into_iter().map(|event| (event, 1)).collect();
+        assert_eq!(check_repairs(&reports), Ok(()));
+        reports[0].repairs.pop_first();
+        assert!(check_repairs(&reports).is_err() && check_repairs(&reports[..SEEDS_FOR_A_REPAIR]).is_ok());
+        assert!(check_repairs(&reports[1..]).is_err());
     }
 
     #[test]

@@ -166,6 +166,11 @@ impl Stages {
         self.workers.turn(self.shared.local.clock.elapsed());
     }
 
+    /// Makes the next read of each page check it again, which otherwise happens once a second.
+    pub fn expire_page_checks(&self) {
+        self.shared.local.page_checks.expire();
+    }
+
     /// Runs one turn of `stage` without waiting for input. Returns `false` if the stage has stopped.
     pub fn turn(&mut self, stage: Stage) -> bool {
         let flow = match stage {

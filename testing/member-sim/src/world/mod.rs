@@ -2,6 +2,12 @@
 //! calls and faults. Members must agree on their applied state at every step. After all faults are healed,
 //! they must converge, and every response must be consistent with the history.
 
+mod faults;
+pub mod repair;
+#[cfg(test)]
+mod repair_tests;
+#[cfg(test)]
+mod script;
 mod space;
 #[cfg(test)]
 mod space_tests;
@@ -11,16 +17,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use disk::mem::{Fault, FaultPoint};
-use membership::MemberId;
 use mvcc::ReadAt;
 use parking_lot::Mutex;
-use server::{Clock, ClusterState, Server, Stage, StopReason};
+use server::{Clock, ClusterState, Failure, FailureKind, Server, Stage, StopReason};
 use support::random::Rng;
 use tokio::runtime::Handle;
 use tokio::task::{JoinSet, yield_now};
 
-use crate::admin::{self, Orders};
+use crate::admin::Orders;
 use crate::check;
 use crate::client::{self, Recorder, nanos};
 use crate::history::{Call, History, Outcome};
@@ -49,9 +53,6 @@ const JOIN_RETRY: Duration = Duration::from_millis(200);
 /// Turns that members take in one step.
 const TURNS: usize = 6;
 
-/// Maximum number of members created in a run, including removed ones.
-const MEMBERS_EVER: usize = 9;
-
 /// The parameters of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
@@ -71,6 +72,7 @@ pub struct Report {
     pub cuts: usize,
     pub changes: usize,
     pub space: space::Reached,
+    pub repairs: repair::Events,
     pub simulated_secs: u64,
 }
 
@@ -79,6 +81,11 @@ pub struct World {
     clock: Clock,
     wires: Wires,
     slots: Vec<Slot>,
+    /// The members that have lost data and are not sound again, by slot.
+    harmed: BTreeMap<usize, repair::Harm>,
+    injects_faults: bool,
+    /// Whether crashes interrupt the steps of a repair. They go on after all other faults are healed.
+    interrupts_repairs: bool,
     history: History,
     recorder: Recorder,
     calls: JoinSet<()>,
@@ -115,7 +122,8 @@ impl World {
         let clock = Clock::simulated();
         let wires = Wires::new(generator(rng.draw()), clock.clone());
         let size = rng.pick(&[1, 3, 3, 3, 5]);
-        let all: Vec<usize> = (0..size).collect();
+        // Some clusters grow from one member, as kubeadm's do.
+        let all: Vec<usize> = (0..if rng.chance(250) { 1 } else { size }).collect();
         let quota_bytes = space::draw_quota(seed);
         let slots = all.iter().map(|&n| Slot::new(n, &all, ClusterState::New, quota_bytes)).collect();
         {
@@ -130,6 +138,9 @@ impl World {
             clock,
             wires,
             slots,
+            harmed: BTreeMap::new(),
+            injects_faults: false,
+            interrupts_repairs: false,
             history: History::default(),
             calls: JoinSet::new(),
             orders: Arc::default(),
@@ -150,11 +161,14 @@ impl World {
         for at in 0..self.slots.len() {
             self.start(at)?;
         }
+        self.grow_to(self.report.members).await?;
+        self.interrupts_repairs = true;
         for step in 0..plan.steps {
             // Inject no faults in the first tenth of the run, so that the cluster can form.
-            let injects_faults = step > plan.steps / 10;
-            self.step(injects_faults).await?;
+            self.injects_faults = step > plan.steps / 10;
+            self.step().await?;
         }
+        self.injects_faults = false;
         self.heal_and_converge().await?;
         self.recover_space().await?;
         let workload = self.recorder.records.lock().len();
@@ -169,6 +183,19 @@ impl World {
         self.report.messages = self.wires.state.lock().delivered;
         self.report.simulated_secs = self.clock.elapsed().as_secs();
         Ok(std::mem::take(&mut self.report))
+    }
+
+    /// Adds one member after the other, on a network that loses nothing.
+    async fn grow_to(&mut self, size: usize) -> Result<(), String> {
+        let rates = |state: &crate::network::State| (state.loss, state.duplicates);
+        let before = rates(&self.wires.state.lock());
+        for _ in self.slots.len()..size {
+            self.add_member(None);
+            self.heal_and_converge().await?;
+        }
+        let mut state = self.wires.state.lock();
+        (state.loss, state.duplicates) = before;
+        Ok(())
     }
 
     /// Fails unless the healed cluster acknowledges a put and a linearizable read.
@@ -193,7 +220,7 @@ impl World {
         ))
     }
 
-    async fn step(&mut self, injects_faults: bool) -> Result<(), String> {
+    async fn step(&mut self) -> Result<(), String> {
         match self.rng.index(100) {
             0..55 => {
                 for _ in 0..TURNS {
@@ -208,8 +235,11 @@ impl World {
                 self.advance_time(Duration::from_micros(micros)).await;
             }
             92..97 => self.start_call(),
-            _ if injects_faults && self.rng.chance(40) => self.inject_fault()?,
+            _ if self.injects_faults && self.rng.chance(40) => self.inject_fault()?,
             _ => {}
+        }
+        if self.injects_faults {
+            self.inject_harm();
         }
         self.let_tasks_run().await;
         self.supervise_members()
@@ -217,6 +247,7 @@ impl World {
 
     /// Lets runnable tasks make progress without advancing the clock.
     async fn let_tasks_run(&mut self) {
+        self.note_ops_before_tasks();
         for _ in 0..3 {
             yield_now().await;
         }
@@ -237,6 +268,10 @@ impl World {
     // --- members ---
 
     fn start(&mut self, at: usize) -> Result<(), String> {
+        if self.harmed.contains_key(&at) {
+            self.start_harmed(at);
+            return Ok(());
+        }
         let runtime = Handle::current();
         let started = self.slots[at].start(&self.wires, &self.clock, &runtime);
         started.map_err(|error| format!("member {at} does not start: {error}"))
@@ -251,10 +286,14 @@ impl World {
     }
 
     fn take_turn(&mut self) -> Result<(), String> {
-        let now = self.clock.elapsed();
         let running = self.running();
         let Some(&at) = self.rng.choose(&running) else { return Ok(()) };
         let stage = Stage::ALL[self.rng.index(Stage::ALL.len())];
+        self.turn(at, stage)
+    }
+
+    fn turn(&mut self, at: usize, stage: Stage) -> Result<(), String> {
+        let now = self.clock.elapsed();
         let slot = &mut self.slots[at];
         if now < slot.paused_until || (stage == slot.stalled.0 && now < slot.stalled.1) {
             return Ok(());
@@ -275,7 +314,7 @@ impl World {
     /// Checks that a member's events and revision match those of other members at the same applied index.
     fn compare_applied(&mut self, at: usize) -> Result<(), String> {
         self.observe(at)?;
-        let Some(server) = self.server(at) else { return Ok(()) };
+        let Some(server) = self.server(at).filter(|_| !self.is_astray(at)) else { return Ok(()) };
         let (index, revision) = (server.raft().applied().0, server.view().revision().to_wire());
         let known = *self.applied.entry(index).or_insert(revision);
         if known == revision {
@@ -296,7 +335,8 @@ impl World {
     /// Handles members that stopped themselves, and starts a newly added one. Fails if a member stopped
     /// unexpectedly.
     fn supervise_members(&mut self) -> Result<(), String> {
-        for at in self.running() {
+        self.supervise_harmed()?;
+        for at in 0..self.slots.len() {
             let Some(server) = self.server(at) else { continue };
             let reason = server.stopping().borrow().clone();
             match reason {
@@ -305,7 +345,13 @@ impl World {
                     self.slots[at].is_retired = true;
                     self.slots[at].end(&self.wires);
                 }
-                Some(StopReason::Restart) => return Err(format!("member {at} restarts for a repair")),
+                Some(StopReason::Restart | StopReason::Failed(Failure { kind: FailureKind::Damage, .. }))
+                    if self.harmed.contains_key(&at) =>
+                {
+                    self.slots[at].end(&self.wires);
+                    self.start_harmed(at);
+                }
+                Some(StopReason::Restart) => return Err(format!("member {at} repairs data that is intact")),
                 Some(StopReason::Failed(_)) if self.slots[at].disk_fails => {
                     self.slots[at].crash(&self.wires, &mut self.rng);
                 }
@@ -319,21 +365,35 @@ impl World {
     /// Tries to start a newly added member. This succeeds once its peers know of it.
     fn start_added_member(&mut self) {
         let number = self.slots.len();
-        let Some(&known) = self.running().first() else { return };
         let now = self.clock.elapsed();
         if self.orders.lock().start != Some(number) || now < self.next_join {
             return;
         }
         self.next_join = now + JOIN_RETRY;
-        let Some(cluster) = self.server(known).map(Server::cluster) else { return };
-        let is_named = |n: &usize| cluster.members().any(|member| member.peer_urls.contains(&url(*n)));
-        let named: Vec<usize> = (0..number).filter(is_named).chain([number]).collect();
+        let named = [self.listed_members(), vec![number]].concat();
+        if named.len() == 1 {
+            return;
+        }
         self.slots.push(Slot::new(number, &named, ClusterState::Existing, self.quota_bytes));
         match self.start(number) {
             Ok(()) => self.orders.lock().start = None,
             // Retry later. The peers may be down, or may not have applied the addition yet.
             Err(_) => drop(self.slots.pop()),
         }
+    }
+
+    /// Returns the running member that has applied the most entries.
+    fn newest_server(&self) -> Option<&Server> {
+        let servers =
+            (0..self.slots.len()).filter(|&at| !self.is_astray(at)).filter_map(|at| self.server(at));
+        servers.max_by_key(|server| server.raft().applied())
+    }
+
+    /// Returns the slots that the most up-to-date member lists.
+    fn listed_members(&self) -> Vec<usize> {
+        let Some(cluster) = self.newest_server().map(Server::cluster) else { return Vec::new() };
+        let is_listed = |n: &usize| cluster.members().any(|member| member.peer_urls.contains(&url(*n)));
+        (0..self.slots.len()).filter(is_listed).collect()
     }
 
     // --- clients ---
@@ -344,7 +404,7 @@ impl World {
         }
         let running = self.running();
         let Some(&at) = self.rng.choose(&running) else { return };
-        let Some(server) = self.server(at).cloned() else { return };
+        let Some(server) = self.server(at).filter(|_| !self.is_astray(at)).cloned() else { return };
         let call = self.draw_call(&server);
         self.calls.spawn(client::call(server, call, self.recorder.clone()));
     }
@@ -411,102 +471,6 @@ impl World {
         self.leases = granted.take(8).collect();
     }
 
-    // --- faults ---
-
-    fn inject_fault(&mut self) -> Result<(), String> {
-        let running = self.running();
-        let down: Vec<usize> = (0..self.slots.len())
-            .filter(|&at| self.slots[at].process.is_none() && !self.slots[at].is_retired)
-            .collect();
-        match self.rng.index(15) {
-            0 | 1 => {
-                if let Some(&at) = self.rng.choose(&running) {
-                    self.slots[at].crash(&self.wires, &mut self.rng);
-                    self.report.crashes += 1;
-                }
-            }
-            2 => {
-                if let Some(&at) = self.rng.choose(&running) {
-                    self.slots[at].end(&self.wires);
-                }
-            }
-            3..6 => {
-                if let Some(&at) = self.rng.choose(&down) {
-                    self.start(at)?;
-                }
-            }
-            6 => self.cut_off_one(),
-            7 => self.cut_one_way(),
-            8 | 9 => self.wires.heal(),
-            10 => {
-                let until = self.clock.elapsed() + Duration::from_millis(200 + self.rng.below(4_000));
-                if let Some(&at) = self.rng.choose(&running) {
-                    match self.rng.index(2) {
-                        0 => self.slots[at].paused_until = until,
-                        _ => {
-                            let stages = [Stage::Log, Stage::Apply, Stage::Backend];
-                            let stage = self.rng.pick(&stages);
-                            self.slots[at].stalled = (stage, until);
-                        }
-                    }
-                }
-            }
-            11 => {
-                if let Some(&at) = self.rng.choose(&running) {
-                    let points = [FaultPoint::Sync, FaultPoint::Write, FaultPoint::SyncDir];
-                    let point = self.rng.pick(&points);
-                    self.slots[at].disk.inject(Fault::eio(point));
-                    self.slots[at].disk_fails = true;
-                }
-            }
-            12 => self.hint(),
-            13 => self.fill_or_free_disks(),
-            _ => self.change_members(),
-        }
-        Ok(())
-    }
-
-    fn ids(&self) -> Vec<MemberId> {
-        self.slots.iter().filter_map(Slot::id).collect()
-    }
-
-    fn cut_off_one(&mut self) {
-        let ids = self.ids();
-        let Some(&one) = self.rng.choose(&ids) else { return };
-        for &other in ids.iter().filter(|other| **other != one) {
-            self.wires.cut(one, other);
-            self.wires.cut(other, one);
-        }
-        self.report.cuts += 1;
-    }
-
-    fn cut_one_way(&mut self) {
-        let ids = self.ids();
-        if let (Some(&from), Some(&to)) = (self.rng.choose(&ids), self.rng.choose(&ids)) {
-            self.wires.cut(from, to);
-            self.report.cuts += 1;
-        }
-    }
-
-    /// Sends a random member a possibly false hint that another member's process has exited.
-    fn hint(&mut self) {
-        let ids = self.ids();
-        if let (Some(&about), Some(&to)) = (self.rng.choose(&ids), self.rng.choose(&ids)) {
-            self.wires.hint(about, to);
-        }
-    }
-
-    fn change_members(&mut self) {
-        if self.slots.len() >= MEMBERS_EVER || std::mem::replace(&mut self.orders.lock().is_busy, true) {
-            return;
-        }
-        let number = self.slots.len();
-        let leaving = if self.rng.chance(700) { self.rng.choose(&self.ids()).copied() } else { None };
-        let orders = self.orders.clone();
-        self.report.changes += 1;
-        tokio::spawn(admin::replace(self.wires.clone(), number, url(number), leaving, orders));
-    }
-
     // --- convergence ---
 
     /// Heals the network, resumes and restarts all members, and runs until the cluster converges.
@@ -522,7 +486,10 @@ impl World {
         let deadline = self.clock.elapsed() + CONVERGENCE_LIMIT;
         loop {
             for at in 0..self.slots.len() {
-                if self.slots[at].process.is_none() && !self.slots[at].is_retired {
+                if self.slots[at].process.is_none()
+                    && !self.slots[at].is_retired
+                    && !self.harmed.contains_key(&at)
+                {
                     self.start(at)?;
                 }
             }
@@ -536,7 +503,8 @@ impl World {
                 self.let_tasks_run().await;
                 self.supervise_members()?;
             }
-            if self.calls.is_empty() && !self.orders.lock().is_busy && self.has_converged()? {
+            let is_idle = self.calls.is_empty() && !self.orders.lock().is_busy;
+            if is_idle && self.harmed.is_empty() && self.has_converged()? {
                 return Ok(());
             }
             if self.clock.elapsed() > deadline {
@@ -581,12 +549,7 @@ impl World {
     /// member may never learn of its removal.
     fn is_member(&self, at: usize) -> bool {
         let Some(id) = self.slots[at].id() else { return false };
-        let newest = self
-            .running()
-            .into_iter()
-            .filter_map(|at| self.server(at))
-            .max_by_key(|server| server.raft().applied());
-        newest.is_some_and(|server| server.cluster().member(id).is_some())
+        self.newest_server().is_some_and(|server| server.cluster().member(id).is_some())
     }
 
     fn describe_members(&self) -> String {
@@ -597,17 +560,18 @@ impl World {
                 let members: Vec<String> =
                     process.server.cluster().members().map(|member| member.id.to_string()).collect();
                 format!(
-                    "{at}: {} of {members:?} leader {:?} term {} committed {} applied {}",
+                    "{at}: {} of {members:?} leader {:?} term {} committed {} applied {} {:?}",
                     process.server.member_id(),
                     raft.leader(),
                     raft.term(),
                     raft.committed(),
-                    raft.applied()
+                    raft.applied(),
+                    process.server.current_conditions().into_iter().map(|it| it.message).collect::<Vec<_>>()
                 )
             }
         };
         let all: Vec<String> = self.slots.iter().enumerate().map(of).collect();
         let orders = self.orders.lock();
-        format!("{}; {} calls open, {orders:?}", all.join("; "), self.calls.len())
+        format!("{}; {} calls open, {orders:?}, harmed: {:?}", all.join("; "), self.calls.len(), self.harmed)
     }
 }

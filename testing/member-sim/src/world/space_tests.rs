@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use disk::{Capacity, Disk};
 use proto::etcdserverpb::{self as pb, request_op::Request};
-use server::{AutoCompaction, ClusterState, Credentials, Error, Maintenance, Server, Stage};
+use server::{AutoCompaction, ClusterState, Credentials, Error, Maintenance, Server};
 
 use super::World;
+use super::script::Script;
 use super::space::{LOW_DISK, has_condition};
 use crate::member::Slot;
 
@@ -27,48 +28,16 @@ fn if_missing(key: &'static str, success: &[Request], failure: &[Request]) -> pb
     pb::TxnRequest { compare, success: ops(success), failure: ops(failure) }
 }
 
-/// A cluster without faults. Calls go to member 0 unless they name another.
-struct Script(World);
-
+/// Calls go to member 0 unless they name another.
 impl Script {
     async fn start(modes: &[Maintenance]) -> Script {
         let (mut world, all) = (World::new(1), Vec::from_iter(0..modes.len()));
         world.slots = all.iter().map(|&n| Slot::new(n, &all, ClusterState::New, Some(QUOTA_BYTES))).collect();
         world.slots.iter_mut().zip(modes).for_each(|(slot, mode)| slot.config.maintenance = *mode);
         world.heal_and_converge().await.unwrap();
-        let mut script = Script(world);
+        let mut script = Script(world, STEP);
         script.wait(5).await;
         script
-    }
-
-    fn server(&self, at: usize) -> Server {
-        self.0.server(at).unwrap().clone()
-    }
-
-    async fn step(&mut self) {
-        self.0.advance_time(STEP).await;
-        self.0.let_tasks_run().await;
-        while self.0.wires.deliver_one() {}
-        for process in self.0.slots.iter_mut().filter_map(|slot| slot.process.as_mut()) {
-            for stage in Stage::ALL {
-                process.turn(stage);
-            }
-        }
-    }
-
-    async fn wait(&mut self, secs: u64) {
-        let end = self.0.clock.elapsed() + Duration::from_secs(secs);
-        while self.0.clock.elapsed() < end {
-            self.step().await;
-        }
-    }
-
-    async fn run<T>(&mut self, call: impl Future<Output = T>) -> T {
-        tokio::select! {
-            biased;
-            result = call => result,
-            () = self.wait(60) => panic!("the call does not return"),
-        }
     }
 
     async fn put_at(&mut self, at: usize, request: pb::PutRequest) -> Result<(), Error> {

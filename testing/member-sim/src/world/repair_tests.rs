@@ -1,0 +1,330 @@
+//! Histories that break simpler designs of the repair. For each test, `cargo xtask mutants` switches a rule off, and
+//! expects the test to fail.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use disk::{Disk, MemDisk};
+use etcdutl::restore::{Hash, Restore, restore};
+use raft::{EntryKind, MessageType};
+use server::{ClusterState, FailureKind, Stage, StopReason};
+
+use super::World;
+use super::repair::{Cause, Event, Step};
+use super::script::Script;
+use crate::damage::{self, Damage};
+use crate::history::{Call, Outcome};
+use crate::member::{LOG, Slot};
+use crate::{check, client};
+
+const STEP: Duration = Duration::from_millis(20);
+
+const A: usize = 0;
+const B: usize = 1;
+const X: usize = 2;
+const C: usize = 3;
+const D: usize = 4;
+
+impl Script {
+    /// Starts a cluster that `A` leads.
+    async fn of(size: usize) -> Script {
+        let (mut world, all) = (World::new(1), Vec::from_iter(0..size));
+        world.slots = all.iter().map(|&n| Slot::new(n, &all, ClusterState::New, None)).collect();
+        world.heal_and_converge().await.unwrap();
+        let mut script = Script(world, STEP);
+        script.wait(1).await;
+        script.make_leader(A).await;
+        script
+    }
+
+    /// Steps until `is_reached`. Fails after half a minute.
+    async fn until(&mut self, is_reached: impl Fn(&Script) -> bool) {
+        let end = self.0.clock.elapsed() + Duration::from_secs(30);
+        while !is_reached(self) {
+            assert!(self.0.clock.elapsed() < end, "no progress: {}", self.0.describe_members());
+            self.step().await;
+        }
+    }
+
+    /// Steps for three election timeouts. Fails if the member leads meanwhile.
+    async fn expect_no_election_of(&mut self, at: usize) {
+        for _ in 0..3_000 / STEP.as_millis() {
+            self.step().await;
+            assert!(!self.leads(at), "member {at} was elected: {}", self.0.describe_members());
+        }
+    }
+
+    fn id(&self, at: usize) -> u64 {
+        self.0.slots[at].last_id.unwrap().0
+    }
+
+    fn leads(&self, at: usize) -> bool {
+        self.0.server(at).is_some_and(|server| server.is_leader())
+    }
+
+    fn leader(&self) -> usize {
+        (0..self.0.slots.len()).find(|&at| self.leads(at)).unwrap()
+    }
+
+    async fn make_leader(&mut self, at: usize) {
+        if !self.leads(at) {
+            self.run(self.server(self.leader()).move_leader(self.server(at).member_id())).await.unwrap();
+        }
+    }
+
+    /// Cuts all links except those within each of the `groups`.
+    fn connect(&self, groups: &[&[usize]]) {
+        self.0.wires.heal();
+        for (from, sender) in self.0.slots.iter().enumerate() {
+            for (to, receiver) in self.0.slots.iter().enumerate() {
+                if !groups.iter().any(|group| group.contains(&from) && group.contains(&to)) {
+                    self.0.wires.cut(sender.last_id.unwrap(), receiver.last_id.unwrap());
+                }
+            }
+        }
+    }
+
+    fn pause(&mut self, at: usize) {
+        self.0.slots[at].paused_until = Duration::MAX;
+    }
+
+    fn resume(&mut self, at: usize) {
+        self.0.slots[at].paused_until = Duration::ZERO;
+    }
+
+    fn stop(&mut self, at: usize) {
+        self.0.slots[at].end(&self.0.wires);
+    }
+
+    fn empty(&mut self, at: usize) {
+        self.0.empty(at, Cause::Emptied);
+    }
+
+    fn is_refilling(&self, at: usize) -> bool {
+        self.0.is_repairing(at) && Step::of(&self.0.slots[at]) == Step::Refilling
+    }
+
+    async fn call(&mut self, at: usize, call: Call) -> Outcome {
+        self.run(client::call(self.server(at), call, self.0.recorder.clone())).await;
+        self.0.recorder.records.lock().last().unwrap().outcome.clone()
+    }
+
+    /// Puts a value that is unique in this test. Returns whether the put was acknowledged.
+    async fn writes(&mut self, at: usize, value: impl Into<Bytes>) -> bool {
+        let put = Call::Put { key: "k".into(), value: value.into(), lease: 0 };
+        matches!(self.call(at, put).await, Outcome::Written { .. })
+    }
+
+    /// Heals everything. Checks that all members converge after this many `repairs`, and that no response was wrong.
+    async fn finish(mut self, repairs: u64) {
+        self.0.wires.hold(|_| false);
+        self.0.wires.heal();
+        for at in 0..self.0.slots.len() {
+            self.resume(at);
+            if self.0.server(at).is_none() {
+                self.0.start(at).unwrap();
+            }
+        }
+        self.until(|script| script.0.harmed.is_empty()).await;
+        self.0.heal_and_converge().await.unwrap();
+        self.0.probe().await.unwrap();
+        check::check(&self.0.history, &self.0.recorder.records.lock()).unwrap();
+        assert_eq!(self.0.report.repairs.get(&Event::Repaired), Some(&repairs));
+    }
+}
+
+/// A and X commit an entry. X is emptied, A stops, and B campaigns without that entry.
+#[tokio::test(start_paused = true)]
+async fn an_emptied_member_does_not_vote() {
+    let mut script = Script::of(3).await;
+    script.connect(&[&[A, X]]);
+    assert!(script.writes(A, "on A and X").await);
+    script.empty(X);
+    script.stop(A);
+    script.0.wires.heal();
+    script.expect_no_election_of(B).await;
+    script.finish(1).await;
+}
+
+/// A leads and is cut off. B and X commit in the next term. X is emptied and hears only A.
+#[tokio::test(start_paused = true)]
+async fn an_emptied_member_does_not_acknowledge_a_deposed_leader() {
+    let mut script = Script::of(3).await;
+    // A leader that has never heard from X would refill it at once.
+    script.make_leader(B).await;
+    script.connect(&[&[A, B]]);
+    script.make_leader(A).await;
+    script.pause(A);
+    script.connect(&[&[B, X]]);
+    script.until(|script| script.leads(B)).await;
+    assert!(script.writes(B, "on B and X").await);
+    script.empty(X);
+    script.connect(&[&[A, X]]);
+    script.resume(A);
+    assert!(script.leads(A) && !script.writes(A, "rival").await);
+    script.finish(1).await;
+}
+
+/// X votes for C, is emptied, and finds A still leading the earlier term. D gets C's request for a vote late.
+#[tokio::test(start_paused = true)]
+async fn a_forgotten_vote_elects_nobody() {
+    let mut script = Script::of(5).await;
+    script.make_leader(B).await;
+    script.connect(&[&[A, B, C, D], &[C, X]]);
+    script.make_leader(A).await;
+    script.wait(1).await;
+    let (candidate, voter, term) = (script.id(C), script.id(X), script.server(A).raft().term());
+    script
+        .0
+        .wires
+        .hold(move |message| message.from == candidate && message.to != voter && message.term > term);
+    let leader = script.server(A);
+    tokio::spawn(async move { leader.move_leader(membership::MemberId(candidate)).await });
+    script.until(|script| script.server(X).raft().term() > term).await;
+    script.until(|script| script.0.wires.carries(MessageType::VoteResp)).await;
+    script.until(|script| !script.0.wires.carries(MessageType::VoteResp)).await;
+    script.pause(C);
+
+    script.empty(X);
+    script.connect(&[&[A, B, D, X]]);
+    script.until(|script| script.0.harmed.is_empty()).await;
+    script.connect(&[&[A, B, X], &[C, D]]);
+    script.0.wires.hold(|_| false);
+    script.resume(C);
+    script.expect_no_election_of(C).await;
+    script.finish(1).await;
+}
+
+/// The founder is refilled from the first entry, where it is the only voter. It is cut off there, and restarts.
+#[tokio::test(start_paused = true)]
+async fn a_refilling_founder_does_not_elect_itself() {
+    let mut script = Script::of(1).await;
+    // This entry ends the first message of the refill before the other members are added.
+    assert!(script.writes(A, vec![b'.'; 1 << 20]).await);
+    script.0.grow_to(3).await.unwrap();
+    let founder = script.id(A);
+    script.0.wires.hold(move |message| {
+        message.to == founder
+            && message.entries.iter().any(|it| it.kind != EntryKind::Normal && it.index.0 > 1)
+    });
+    script.empty(A);
+    script.until(|script| script.is_refilling(A) && script.server(A).cluster().members().count() == 1).await;
+    script.connect(&[&[B, X]]);
+    script.expect_no_election_of(A).await;
+    script.stop(A);
+    script.expect_no_election_of(A).await;
+    assert!(script.is_refilling(A));
+    script.finish(1).await;
+}
+
+/// An operator restores a snapshot on X, while the other members still run with the same ids.
+#[tokio::test(start_paused = true)]
+async fn a_repair_does_not_undo_a_restore() {
+    let mut script = Script::of(3).await;
+    assert!(script.writes(A, "restored").await);
+    script.wait(1).await;
+    let config = script.0.slots[X].config.clone();
+    let disk = MemDisk::new();
+    disk.write("/backup".as_ref(), &script.0.slots[X].disk.read(&damage::database(&config)).unwrap())
+        .unwrap();
+    assert!(script.writes(A, "unwanted").await);
+    let order = Restore {
+        snapshot: "/backup".into(),
+        data_dir: config.data_dir.clone(),
+        wal_dir: config.wal_dir(),
+        name: config.name,
+        initial_cluster: config.initial_cluster,
+        initial_cluster_token: config.initial_cluster_token,
+        initial_advertise_peer_urls: config.initial_advertise_peer_urls,
+        hash: Hash::Ignored,
+        initial_memory_map_size_bytes: 0,
+        bump: None,
+    };
+    restore(&(Arc::new(disk.clone()) as Arc<dyn Disk>), LOG, &order).unwrap();
+    script.0.slots[X].replace_disk(&script.0.wires, disk);
+    // The restored member's indexes start anew.
+    script.0.applied.clear();
+    for _ in 0..2 {
+        script.0.start(X).unwrap();
+        let server = script.server(X);
+        script.until(|_| server.stopping().borrow().is_some()).await;
+        let reason = server.stopping().borrow().clone();
+        assert!(
+            matches!(&reason, Some(StopReason::Failed(it)) if it.kind == FailureKind::BehindAfterReset),
+            "{reason:?}"
+        );
+        let read = script.call(X, Call::Get { key: "k".into(), linearizable: false }).await;
+        assert!(matches!(read, Outcome::Got { found: Some((_, value)), .. } if value == "restored"));
+        script.stop(X);
+    }
+}
+
+/// The first member, whose flags list only itself, is emptied while it leads. It founds a cluster with the same id, and
+/// its followers still forward their clients' calls to it.
+#[tokio::test(start_paused = true)]
+async fn an_emptied_first_member_returns_to_its_cluster() {
+    let mut script = Script::of(1).await;
+    script.0.grow_to(3).await.unwrap();
+    assert!(script.writes(A, "before").await);
+    script.pause(B);
+    script.pause(X);
+    script.empty(A);
+    script.connect(&[&[B, X]]);
+    script.until(|script| script.leads(A)).await;
+
+    // The founder cannot ask B for its members, but gets B's messages.
+    let [a, b, x] = [A, B, X].map(|at| membership::MemberId(script.id(at)));
+    script.0.wires.heal();
+    script.0.wires.cut(a, b);
+    script.0.wires.cut(a, x);
+    script.resume(B);
+    assert!(!script.writes(B, "forwarded").await);
+
+    // Without a leader, no heartbeat shows the founder that it has lost entries.
+    script.0.wires.heal();
+    script.until(|script| script.0.is_repairing(A)).await;
+    script.finish(1).await;
+}
+
+/// A length field in the middle of a lone member's log is zeroed, and the database file is older.
+#[tokio::test(start_paused = true)]
+async fn a_lone_member_does_not_start_without_the_entries_after_a_hole() {
+    let mut script = Script::of(1).await;
+    script.0.slots[A].stalled = (Stage::Backend, Duration::MAX);
+    for number in 0..10 {
+        assert!(script.writes(A, format!("value {number}")).await);
+    }
+    script.stop(A);
+    let slot = &script.0.slots[A];
+    let path = damage::segments(&slot.disk, &slot.config).pop().unwrap();
+    let log = slot.disk.read(&path).unwrap();
+    let value_at = log.windows(7).position(|part| part == b"value 3").unwrap();
+    // A record begins with its length in seven bytes, and is padded to eight.
+    let next = |at: &usize| {
+        Some(at + 8 + usize::from(u16::from_le_bytes([log[*at], log[at + 1]])).next_multiple_of(8))
+    };
+    let offset = std::iter::successors(Some(0), next).take_while(|at| *at < value_at).last().unwrap();
+    Damage::Overwrite { path, offset, bytes: vec![0; 8] }.apply(&slot.disk);
+    let error = script.0.start(A).unwrap_err();
+    assert!(error.contains("write-ahead log"), "{error}");
+}
+
+/// Refilling members acknowledge, and so keep the leader in office, but they cannot vote for a successor. Then another
+/// member is emptied.
+#[tokio::test(start_paused = true)]
+async fn a_repair_does_not_depose_a_leader_that_cannot_be_replaced() {
+    for (size, refilling) in [(3, &[X][..]), (5, &[X, C])] {
+        let mut script = Script::of(size).await;
+        let ids: Vec<u64> = refilling.iter().map(|&at| script.id(at)).collect();
+        script.0.wires.hold(move |message| message.kind == MessageType::App && ids.contains(&message.to));
+        refilling.iter().for_each(|&at| script.empty(at));
+        script.until(|script| refilling.iter().all(|&at| script.is_refilling(at))).await;
+        let leader = script.leader();
+        let term = script.server(leader).raft().term();
+        script.empty(if leader == A { B } else { A });
+        script.wait(4).await;
+        assert!(script.leads(leader) && script.server(leader).raft().term() == term);
+        script.finish(refilling.len() as u64 + 1).await;
+    }
+}
