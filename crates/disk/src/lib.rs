@@ -11,6 +11,7 @@ mod parallel;
 mod prefetch;
 mod real;
 pub mod syscall_filter;
+mod uncached;
 mod unreadable_page;
 
 pub use capacity::Capacity;
@@ -30,6 +31,9 @@ use std::sync::Arc;
 pub enum OpenMode {
     /// Must exist; writes are refused.
     ReadOnly,
+    /// Like `ReadOnly`, but reads bypass the page cache, and so return what the device holds. On a file system that
+    /// cannot do that, they are ordinary reads.
+    Uncached,
     /// Must exist.
     ReadWrite,
     /// Created if absent (mode 0600), never truncated.
@@ -118,6 +122,9 @@ pub trait File: Send + Sync + 'static {
     /// Recovery needs both steps. The previous process may have exited with unsynced writes. Or its sync may
     /// have failed, after which Linux keeps the unwritten pages cached and marks them clean.
     fn sync_and_drop_cache(&self, len: u64) -> io::Result<()>;
+    /// Drops a range from the page cache, as far as the kernel agrees. It keeps pages that are unsynced, locked or in
+    /// a page table: see [`Mapping::release`].
+    fn drop_cache(&self, _range: Range<u64>) {}
     /// Takes the whole-file lock (`flock`) that bbolt takes on the database, or fails at once with
     /// `WouldBlock`. It is held until the last reference to this open file goes.
     fn try_lock(&self, kind: LockKind) -> io::Result<()>;
@@ -150,6 +157,9 @@ pub trait Mapping: Send + Sync + 'static {
     /// Starts reading a range of bytes into the page cache, without waiting for it. This affects only speed,
     /// and the default suits in-memory files.
     fn prefetch(&self, _range: Range<u64>) {}
+
+    /// Removes a range from the page tables, so that [`File::drop_cache`] can drop it. The range stays readable.
+    fn release(&self, _range: Range<u64>) {}
 
     /// Locks each page in RAM once it is read. The default does nothing, which suits in-memory files.
     ///

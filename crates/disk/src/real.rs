@@ -15,7 +15,7 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::mapping::Reservation;
 use crate::open_file::{self, OpenFile};
-use crate::{Capacity, Disk, File, LockKind, Mapping, OpenMode};
+use crate::{Capacity, Disk, File, LockKind, Mapping, OpenMode, uncached};
 
 /// The machine's file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -26,12 +26,14 @@ impl Disk for RealDisk {
         let mut options = fs::OpenOptions::new();
         options.read(true).mode(0o600);
         match mode {
-            OpenMode::ReadOnly => &mut options,
+            OpenMode::ReadOnly | OpenMode::Uncached => &mut options,
             OpenMode::ReadWrite => options.write(true),
             OpenMode::Create => options.write(true).create(true),
             OpenMode::CreateNew => options.write(true).create_new(true),
         };
-        Ok(Arc::new(RealFile { file: Arc::new(OpenFile::new(options.open(path)?)) }))
+        let file = options.open(path)?;
+        let is_uncached = mode == OpenMode::Uncached && uncached::enable(&file);
+        Ok(Arc::new(RealFile { file: Arc::new(OpenFile::new(file)), is_uncached }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -91,6 +93,7 @@ fn open_to_free(path: &Path) -> Option<OpenFile> {
 
 struct RealFile {
     file: Arc<OpenFile>,
+    is_uncached: bool,
 }
 
 impl File for RealFile {
@@ -101,7 +104,12 @@ impl File for RealFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut filled = 0;
         while filled < buf.len() {
-            match self.file.read_at(&mut buf[filled..], offset + filled as u64) {
+            let (rest, at) = (&mut buf[filled..], offset + filled as u64);
+            match if self.is_uncached {
+                uncached::read_at(&self.file, rest, at)
+            } else {
+                self.file.read_at(rest, at)
+            } {
                 Ok(0) => break,
                 Ok(read) => filled += read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -142,6 +150,10 @@ impl File for RealFile {
         self.file.sync_data()?;
         evict(&self.file, 0..len);
         Ok(())
+    }
+
+    fn drop_cache(&self, range: Range<u64>) {
+        evict(&self.file, range);
     }
 
     fn try_lock(&self, kind: LockKind) -> io::Result<()> {
@@ -197,6 +209,10 @@ impl Mapping for RealMapping {
 
     fn prefetch(&self, range: Range<u64>) {
         self.reservation().start_reading(range);
+    }
+
+    fn release(&self, range: Range<u64>) {
+        self.reservation().clear_page_tables(range);
     }
 
     fn lock_memory(&self) -> io::Result<()> {

@@ -1,6 +1,7 @@
 //! `--unsafe-no-fsync`: real files whose syncs return at once. A crash of the machine loses data.
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -79,6 +80,10 @@ impl File for UnsyncedFile {
 
     fn sync_and_drop_cache(&self, _: u64) -> io::Result<()> {
         Ok(())
+    }
+
+    fn drop_cache(&self, range: Range<u64>) {
+        self.0.drop_cache(range);
     }
 
     fn try_lock(&self, kind: LockKind) -> io::Result<()> {

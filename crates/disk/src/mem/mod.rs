@@ -30,6 +30,7 @@
 //! ```
 
 mod crash;
+mod device;
 mod fault;
 mod record;
 mod tree;
@@ -41,10 +42,12 @@ pub use tree::InodeId;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::{Capacity, Disk, File, LockKind, Mapping, OpenMode};
+use device::Device;
 use fault::Faults;
 use tree::{Content, Inode, ROOT, Tree, names};
 
@@ -58,6 +61,7 @@ struct State {
     tree: Tree,
     recording: Option<Recording>,
     faults: Faults,
+    device: Device,
     /// The path under which each file was last opened or to which it was renamed. Faults select files by it.
     paths: BTreeMap<InodeId, PathBuf>,
     locks: Vec<Lock>,
@@ -96,6 +100,7 @@ impl MemDisk {
             tree,
             recording: None,
             faults: Faults::default(),
+            device: Device::new(),
             paths: BTreeMap::new(),
             locks: Vec::new(),
             opened: 0,
@@ -207,14 +212,15 @@ impl Disk for MemDisk {
                 let (dir, name) = state.tree.parent_of(path)?;
                 state.create(dir, name, false)
             }
-            (None, OpenMode::ReadOnly | OpenMode::ReadWrite) => return Err(io::ErrorKind::NotFound.into()),
+            (None, OpenMode::ReadOnly | OpenMode::Uncached | OpenMode::ReadWrite) => {
+                return Err(io::ErrorKind::NotFound.into());
+            }
         };
         state.paths.insert(inode, path.to_path_buf());
         state.opened += 1;
         let handle = state.opened;
         drop(state);
-        let writable = mode != OpenMode::ReadOnly;
-        Ok(Arc::new(MemFile { disk: self.clone(), inode, handle, writable }))
+        Ok(Arc::new(MemFile { disk: self.clone(), inode, handle, mode }))
     }
 
     fn capacity(&self, _: &Path) -> Option<Capacity> {
@@ -318,12 +324,13 @@ struct MemFile {
     inode: InodeId,
     /// Identifies this open file as the owner of locks.
     handle: u64,
-    writable: bool,
+    mode: OpenMode,
 }
 
 impl MemFile {
     fn may_write(&self) -> io::Result<()> {
-        if self.writable { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::EBADF)) }
+        let is_writable = !matches!(self.mode, OpenMode::ReadOnly | OpenMode::Uncached);
+        if is_writable { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::EBADF)) }
     }
 
     fn lock_as(&self, style: LockStyle, kind: LockKind) -> io::Result<()> {
@@ -357,7 +364,9 @@ impl File for MemFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut state = self.disk.lock();
         state.pass(FaultPoint::Read, self.inode)?;
-        state.tree.content(self.inode).read_at(buf, offset)
+        let read = state.tree.content(self.inode).read_at(buf, offset)?;
+        state.read_device(self.inode, self.mode, &mut buf[..read], offset)?;
+        Ok(read)
     }
 
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
@@ -366,6 +375,7 @@ impl File for MemFile {
         let struck = state.pass(FaultPoint::Write, self.inode);
         let written = if struck.is_err() { &buf[..whole_sectors(offset, buf.len() / 2)] } else { buf };
         state.tree.content_mut(self.inode).write_at(written, offset)?;
+        state.write_back(self.inode, offset..offset + written.len() as u64);
         state.record(|| Op::Write { inode: self.inode, offset, data: written.into() });
         struck
     }
@@ -375,6 +385,7 @@ impl File for MemFile {
         let mut state = self.disk.lock();
         state.pass(FaultPoint::SetLen, self.inode)?;
         state.tree.content_mut(self.inode).set_len(len)?;
+        state.write_back(self.inode, len..u64::MAX);
         state.record(|| Op::SetLen { inode: self.inode, len });
         Ok(())
     }
@@ -393,14 +404,19 @@ impl File for MemFile {
         }
     }
 
-    fn sync_and_drop_cache(&self, _: u64) -> io::Result<()> {
+    fn sync_and_drop_cache(&self, len: u64) -> io::Result<()> {
         self.sync_data()?;
         let mut state = self.disk.lock();
         let held = state.recording.as_mut().and_then(|recording| recording.discard_failed_writes(self.inode));
         if let Some(held) = held {
             *state.tree.content_mut(self.inode) = held;
         }
-        Ok(())
+        state.reload(self.inode, 0..len)
+    }
+
+    fn drop_cache(&self, range: Range<u64>) {
+        // Like its real counterpart, this may leave pages in the cache.
+        self.disk.lock().reload(self.inode, range).ok();
     }
 
     fn try_lock(&self, kind: LockKind) -> io::Result<()> {
