@@ -70,6 +70,8 @@ pub enum Evidence {
     Committed(Index),
     /// The database file has applied this entry.
     Applied(Index),
+    /// The running member has synced later records.
+    Synced,
 }
 
 impl Error {
@@ -134,6 +136,7 @@ impl fmt::Display for Damage {
                 f.write_str("the records end here, but this is no torn write: ")?;
                 match evidence {
                     Evidence::LaterSegment => f.write_str("another segment follows"),
+                    Evidence::Synced => f.write_str("the member has synced later records"),
                     Evidence::LaterWrites => f.write_str("records of later writes follow"),
                     Evidence::Committed(index) => write!(f, "a later record commits entry {index}"),
                     Evidence::Applied(index) => write!(f, "the database file has applied entry {index}"),

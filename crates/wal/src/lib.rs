@@ -22,6 +22,7 @@
 //! This crate has no threads and no clock, and does not interpret entries or metadata. The caller decides
 //! when to sync, snapshot and purge.
 
+mod check;
 mod directory;
 mod error;
 mod frame;
@@ -34,9 +35,11 @@ mod read;
 mod record;
 mod remainder;
 mod segment_reader;
+mod set_aside;
 pub mod snap;
 mod wal;
 
+pub use check::{BadSegment, LogCheck, LogSummary, SyncedEnd};
 pub use directory::check_vacant;
 pub use error::{Damage, Error, Evidence};
 pub use name::{DAMAGED_DIR, REPAIR_MARKER, SegmentName};

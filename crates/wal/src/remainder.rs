@@ -12,7 +12,7 @@ use prost::Message;
 use proto::walpb;
 use raft::{Index, codec};
 
-use crate::error::{Context, Error};
+use crate::error::{Context, Error, Evidence};
 use crate::frame::{FRAME_ALIGN, LENGTH_BYTES, read_length_field};
 use crate::record::RecordKind;
 
@@ -35,6 +35,29 @@ pub struct LaterRecords {
     pub has_state_between_entries: bool,
     /// A record follows a snapshot record. Both programs sync in between.
     pub continues_after_snapshot: bool,
+}
+
+impl LaterRecords {
+    /// Returns the evidence, if there is any, that the hole before these records was once synced. The readable log
+    /// ends at `last_index`, and the database file has applied the entry `applied`. `is_lone` tells whether the member
+    /// was certainly the only voter at that end.
+    pub fn evidence(
+        &self,
+        last_index: Index,
+        applied: Index,
+        is_lone: impl FnOnce() -> bool,
+    ) -> Option<Evidence> {
+        // Only etcd applies entries before it has synced them, and each of its writes ends at the first hard
+        // state that follows an entry. So a hard state between entries shows a further write, which began after
+        // the earlier one was synced.
+        if applied > last_index && self.has_state_between_entries {
+            return Some(Evidence::Applied(applied));
+        }
+        if self.commit > last_index && is_lone() {
+            return Some(Evidence::Committed(self.commit));
+        }
+        self.continues_after_snapshot.then_some(Evidence::LaterWrites)
+    }
 }
 
 /// Returns the offset after the last non-zero byte, or `start` if only zeros follow it.

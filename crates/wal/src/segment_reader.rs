@@ -1,5 +1,6 @@
 //! Reads the records of one segment and distinguishes a torn tail from corruption.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -67,6 +68,12 @@ impl SegmentReader {
     ) -> Result<SegmentReader, Error> {
         let len = file.len().context("measure", &path)?;
         Ok(SegmentReader { file, path, position, len, offset: 0, window: Vec::new(), window_start: 0 })
+    }
+
+    /// Continues with the record at the start of `range`, and takes the end of `range` for the end of the file.
+    pub(crate) fn restrict_to(&mut self, range: Range<u64>) -> Result<(), Error> {
+        (self.offset, self.len) = (range.start, self.len.min(range.end));
+        if self.offset > self.len { Err(self.corrupt(Damage::Truncated)) } else { Ok(()) }
     }
 
     pub(crate) fn path(&self) -> &PathBuf {

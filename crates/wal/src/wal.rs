@@ -8,6 +8,7 @@ use bytes::Bytes;
 use disk::{Disk, File, LockKind, OpenMode};
 use raft::{Entry, HardState, Index};
 
+use crate::check::SyncedEnd;
 use crate::directory::{check_vacant, remove_unfinished, sync_names, unfinished_path};
 use crate::error::{Context, Error};
 use crate::name::SegmentName;
@@ -48,7 +49,7 @@ pub struct Wal {
     /// Index of the last entry or snapshot. Determines the next segment's name.
     last_index: Index,
     /// The segments kept locked, oldest first. Never empty: the last is the one written to.
-    held: VecDeque<OpenSegment>,
+    pub(crate) held: VecDeque<OpenSegment>,
     /// Where the next write goes. Multiple of 8.
     pub(crate) offset: u64,
     /// The last segment is known to be written, not just reserved, up to this offset.
@@ -208,6 +209,19 @@ impl Wal {
         self.sync()
     }
 
+    /// Syncs, and begins the next segment if `segment` is the one being written. After an error the log refuses
+    /// further use.
+    pub fn leave_segment(&mut self, segment: SegmentName) -> Result<(), Error> {
+        if self.tail() == segment {
+            self.sync()?;
+        }
+        // The sync may have filled the segment, and begun the next one.
+        if self.tail() != segment {
+            return Ok(());
+        }
+        self.cut().inspect_err(|_| self.failed = true)
+    }
+
     /// Unlocks the segments that hold only entries before `index`, so that [`Wal::purge`] can remove them.
     /// Keeps one more than necessary, as etcd does.
     pub fn release_to(&mut self, index: Index) {
@@ -248,6 +262,10 @@ impl Wal {
     /// Returns the name of the segment being written.
     pub fn tail(&self) -> SegmentName {
         self.tail_segment().0
+    }
+
+    pub fn synced_end(&self) -> SyncedEnd {
+        SyncedEnd { segment: self.tail(), offset: self.offset }
     }
 
     fn tail_segment(&self) -> &OpenSegment {
