@@ -2,7 +2,7 @@
 //! stopped member.
 //!
 //! The crate `cobra` parses the command line. `commands` reads flags and prints results. The operations are
-//! in [`status`], [`hashkv`], [`defrag`], [`migrate`] and [`restore`].
+//! in [`status`], [`verify`], [`hashkv`], [`defrag`], [`migrate`] and [`restore`].
 
 pub mod commands;
 pub mod defrag;
@@ -15,6 +15,7 @@ mod output;
 mod progress;
 pub mod restore;
 pub mod status;
+pub mod verify;
 
 /// Runs a command line and returns the exit code. `args` excludes the program's name.
 pub fn run(args: Vec<Vec<u8>>) -> u8 {

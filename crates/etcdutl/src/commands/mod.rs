@@ -18,6 +18,7 @@ mod hashkv;
 mod help;
 mod migrate;
 mod snapshot;
+mod verify;
 mod version;
 
 /// The root command, `etcdutl`.
@@ -48,6 +49,7 @@ pub static ROOT: Command = Command {
         &version::VERSION,
         &completion::COMPLETION,
         &migrate::MIGRATE,
+        &verify::VERIFY,
         &help::HELP,
     ],
     ..Command::EMPTY
