@@ -33,6 +33,23 @@ groups:
         annotations:
           summary: Member {{ $labels.instance }} reports {{ $labels.type }}. Run etcdctl endpoint status for the remedy.
 
+      - alert: KelsonDamageFound
+        expr: increase(kelson_scrub_damage_found_total{job=~".*etcd.*"}[6h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Member {{ $labels.instance }} has found damage in its {{ $labels.file }}. Check its disk and memory.
+
+      - alert: KelsonScrubOverdue
+        expr: |
+          (time() - (kelson_scrub_last_finished_timestamp_seconds{job=~".*etcd.*"} > 0 or process_start_time_seconds))
+          / (kelson_scrub_interval_seconds > 0) > 2
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: The data of {{ $labels.instance }} has not been checked for two scrub intervals.
+
       - alert: EtcdMemberDown
         expr: up{job=~".*etcd.*"} == 0
         for: 3m

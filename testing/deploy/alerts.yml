@@ -79,6 +79,38 @@ tests:
         eval_time: 5m
         exp_samples: [{labels: '{alertname="KelsonCondition", job="etcd", instance="a", type="Certificate"}', value: 1}]
 
+  - name: the scrubber finds a bad page
+    interval: 1m
+    input_series:
+      - series: kelson_scrub_damage_found_total{job="etcd", instance="a", file="database"}
+        values: 0+0x4 1+0x15
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+      - expr: *firing
+        eval_time: 6m
+        exp_samples: [{labels: '{alertname="KelsonDamageFound", job="etcd", instance="a", file="database"}', value: 1}]
+
+  - name: one scrubber never finishes, and another is turned off
+    interval: 1m
+    input_series:
+      - series: kelson_scrub_last_finished_timestamp_seconds{job="etcd", instance="a"}
+        values: 0+0x90
+      - series: kelson_scrub_interval_seconds{job="etcd", instance="a"}
+        values: 600+0x90
+      - series: process_start_time_seconds{job="etcd", instance="a"}
+        values: 0+0x90
+      - series: kelson_scrub_last_finished_timestamp_seconds{job="etcd", instance="b"}
+        values: 1+0x90
+      - series: kelson_scrub_interval_seconds{job="etcd", instance="b"}
+        values: 0+0x90
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 79m
+      - expr: *firing
+        eval_time: 82m
+        exp_samples: [{labels: '{alertname="KelsonScrubOverdue", job="etcd", instance="a"}', value: 1}]
+
   - name: the quota is nearly full
     interval: 1m
     input_series:

@@ -324,6 +324,11 @@ impl Db {
         self.begin_write()?.commit_unchanged()
     }
 
+    /// Works like [`File::read_at`] on the database's file, through the page cache.
+    pub fn read_cached(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.shared.file.read_at(buf, offset)
+    }
+
     pub fn page_size(&self) -> u32 {
         self.shared.options.page_size
     }

@@ -10,10 +10,13 @@ use crate::db::Db;
 use crate::error::{Error, Result};
 use crate::meta::Meta;
 use crate::order::Bounds;
-use crate::page::{BucketHeader, DEPTH_MAX, Kind, Page, PageRef};
+use crate::page::{BucketHeader, DEPTH_MAX, Kind, LEAF_FLAG, Page, PageRef, read_u16};
 use crate::page_reader::{BadPage, PageReader, ReadAt};
 use crate::read::ReadTx;
 use crate::scan::first_index;
+
+/// The largest unit of Linux's page cache.
+const FOLIO_BYTES_MAX: u64 = 2 << 20;
 
 /// The position of one pass over a database.
 #[derive(Default)]
@@ -26,6 +29,8 @@ pub struct Scrub {
     /// The bucket's last key when the pass reached it. Without this limit, appends could outrun the pass.
     last: Option<Vec<u8>>,
     reported: BTreeSet<PageRef>,
+    /// The page that [`Scrub::around`] looks for.
+    wanted: Option<u64>,
 }
 
 /// The result of [`Scrub::step`].
@@ -55,6 +60,12 @@ pub enum Rewrite {
 }
 
 impl Scrub {
+    /// Returns a pass that checks the branch pages and the leaf `page`, and hardly any other leaf. It reads about a
+    /// fiftieth of the file.
+    pub fn around(page: u64) -> Scrub {
+        Scrub { wanted: Some(page), ..Scrub::default() }
+    }
+
     /// Checks the next pages, until it has read about `budget_bytes` through `read` or has found a bad page.
     ///
     /// After a bad page, the next step starts at that page again. If it is still bad, the pass skips what lies below
@@ -152,7 +163,15 @@ impl Walk<'_, '_, '_> {
         depth: usize,
     ) -> Result<Flow> {
         let first = first_index(page, if bucket.is_some() { &self.scrub.from } else { &self.scrub.bucket })?;
+        // All children of a branch are of one kind.
+        let wanted = self
+            .scrub
+            .wanted
+            .filter(|_| bucket.is_some() && first < page.count && self.is_leaf(page.child(first)));
         for index in first..page.count {
+            if wanted.is_some_and(|wanted| wanted != page.child(index).id) {
+                continue;
+            }
             let bounds = bounds.of_child(page, index)?;
             if bucket.is_some() && index > first {
                 if self.scrub.last.as_deref().is_some_and(|last| bounds.low > last) {
@@ -163,12 +182,18 @@ impl Walk<'_, '_, '_> {
                     return Ok(Flow::Break(None));
                 }
             }
-            self.reader.read_ahead((index..page.count).map(|index| page.child(index).id));
+            if self.scrub.wanted.is_none() {
+                self.reader.read_ahead((index..page.count).map(|index| page.child(index).id));
+            }
             if let stop @ Flow::Break(_) = self.visit(page.child(index), bucket, bounds, depth + 1) {
                 return Ok(stop);
             }
         }
         Ok(Flow::Continue(()))
+    }
+
+    fn is_leaf(&mut self, at: PageRef) -> bool {
+        self.reader.pages(at.id, 1).is_ok_and(|bytes| read_u16(&bytes, 8) == LEAF_FLAG)
     }
 
     fn visit_buckets(&mut self, leaf: &Page<'_>) -> Result<Flow> {
@@ -206,6 +231,31 @@ impl Walk<'_, '_, '_> {
 }
 
 impl Damage {
+    /// Reads the page again through `read`, and returns whether it is good there.
+    pub fn is_good_in(&self, read: &mut ReadAt<'_>) -> bool {
+        let latest = self.tx.shared().current.lock().meta;
+        let mut reader = PageReader::new(read, latest.page_size, latest.high_water);
+        match self.is_meta_page() {
+            true => is_stored(&mut reader, latest),
+            false => reader.load(self.page.to_ref(), self.page.bounds()).is_ok(),
+        }
+    }
+
+    /// Drops the page from the page cache, if the kernel agrees. Its neighbours go too, because the kernel drops a
+    /// folio only as a whole.
+    pub fn drop_from_cache(&self) {
+        let (shared, start) = (self.tx.shared(), self.page.id.saturating_mul(self.tx.page_size().into()));
+        let start = start.min(self.tx.size()) / FOLIO_BYTES_MAX * FOLIO_BYTES_MAX;
+        // The second folio may hold overflow pages.
+        let range = start..start + 2 * FOLIO_BYTES_MAX;
+        shared.mapping.release(range.clone());
+        shared.file.drop_cache(range);
+    }
+
+    fn is_meta_page(&self) -> bool {
+        self.page.id < 2 && self.page.bucket.is_none() && self.page.low.is_empty()
+    }
+
     /// Writes good bytes in the page's place, syncs them, and checks them through `read`, which should bypass the page
     /// cache. Returns `None` if there are no good bytes, or if the disk does not keep them.
     ///
@@ -221,7 +271,7 @@ impl Damage {
         poison.map_or(Ok(()), Err)?;
         let (at, bounds) = (self.page.to_ref(), self.page.bounds());
         let mut disk = PageReader::new(read, latest.page_size, latest.high_water);
-        let is_meta_page = at.id < 2 && self.page.bucket.is_none() && self.page.low.is_empty();
+        let is_meta_page = self.is_meta_page();
         let (id, good) = match is_meta_page {
             true => (latest.txid % 2, Some((latest.encode(latest.txid % 2), Rewrite::FromCache))),
             false => (at.id, self.good_bytes(&mut disk)),

@@ -88,6 +88,7 @@ pub fn log(settings: &Settings, config: &Config, data: MemberData) {
         "quota-backend-bytes" => quota,
         "maintenance" => settings.maintenance,
         "auto-repair" => settings.auto_repair,
+        "scrub-interval" => settings.scrub_interval.to_string(),
         "max-request-bytes" => settings.max_request_bytes,
         "max-concurrent-streams" => settings.max_concurrent_streams,
         "pre-vote" => settings.pre_vote,

@@ -67,6 +67,7 @@ pub fn build(settings: &Settings, data: MemberData) -> Result<Config, String> {
         quota_backend_bytes: settings.quota_backend_bytes,
         maintenance: if settings.maintenance == "etcd" { Maintenance::Etcd } else { Maintenance::Auto },
         auto_repair: settings.auto_repair,
+        scrub_interval: positive(settings.scrub_interval),
         backend_batch_interval: duration_or(settings.backend_batch_interval, defaults.backend_batch_interval),
         backend_batch_limit: count_or(settings.backend_batch_limit, defaults.backend_batch_limit),
         max_request_bytes: size(settings.max_request_bytes),

@@ -14,6 +14,9 @@ pub enum Repair {
     Join(Machine),
     /// Removes a member that the cluster still lists, and lets its machine join again.
     Replace { id: Option<MemberId>, machine: Machine },
+    /// Empties a member, which then keeps its id and fetches the leader's data. That needs three or more voters, and
+    /// a member that runs Kelson with `--auto-repair`.
+    Refill { name: String },
     /// Rebuilds the cluster from a backup.
     Restore,
     /// Continues with one member's data, and removes all other members.
@@ -62,6 +65,14 @@ impl fmt::Display for Repair {
             Repair::ForceNewCluster => {
                 return f.write_str(
                     "restart it once with --force-new-cluster, which removes all other members, then remove the flag",
+                );
+            }
+            Repair::Refill { name } => {
+                return write!(
+                    f,
+                    "check that all other members are healthy and that the leader has the right data, point etcdctl at {name}, run etcdctl snapshot save FILE, \
+                     stop {name}, move its directory DATA_DIR/member and the files in any --wal-dir away, then start it \
+                     with the same flags, so that it refills itself from the leader"
                 );
             }
             Repair::Join(machine) => (String::new(), machine),

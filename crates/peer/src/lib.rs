@@ -36,6 +36,7 @@ mod dialer;
 mod hash_kv;
 mod headers;
 mod in_flight;
+mod kept_hashes;
 mod listener;
 mod local;
 mod metrics;

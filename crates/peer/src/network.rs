@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 use prometheus::Registry;
 use raft::Message;
 use server::{
-    Activity, Asked, Fitness, HashKvAnswer, Network, RemoteCluster, RemoteVersion, Server, SnapshotReader,
+    Activity, Asked, Fitness, HashKvAnswer, KeptHashes, Network, RemoteCluster, RemoteVersion, Server,
+    SnapshotReader,
 };
 use tokio::runtime::Builder;
 use tokio::sync::watch;
@@ -186,6 +187,10 @@ impl Network for PeerNetwork {
 
     fn ask_fitness(&self, url: &str, limit: Duration) -> Asked<Fitness> {
         self.spawn_request(limit, requests::fitness(self.local.clone(), url.to_owned()))
+    }
+
+    fn ask_kept_hashes(&self, url: &str, limit: Duration) -> Asked<KeptHashes> {
+        self.spawn_request(limit, requests::kept_hashes(self.local.clone(), url.to_owned()))
     }
 
     fn ask_promote(

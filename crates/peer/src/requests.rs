@@ -12,7 +12,7 @@ use prost::Message;
 use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest};
 use proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use serde::Deserialize;
-use server::{Activity, AskError, Fitness, HashKvAnswer, RemoteCluster, RemoteVersion};
+use server::{Activity, AskError, Fitness, HashKvAnswer, KeptHashes, RemoteCluster, RemoteVersion};
 
 use crate::body::Body;
 use crate::hash_kv::{HashKvJson, HashKvRequestJson};
@@ -122,6 +122,11 @@ pub async fn yes_or_no(local: Arc<Local>, url: String, path: &'static str) -> Re
 pub async fn activity(local: Arc<Local>, url: String) -> Result<Activity, AskError> {
     let body = get(&local, &url, "/kelson/activity").await?;
     Activity::from_name(&body).ok_or_else(|| AskError::Malformed("unknown activity".to_owned()))
+}
+
+pub async fn kept_hashes(local: Arc<Local>, url: String) -> Result<KeptHashes, AskError> {
+    let body = get(&local, &url, "/kelson/hashes").await?;
+    crate::kept_hashes::decode(&body).ok_or_else(|| AskError::Malformed("no list of hashes".to_owned()))
 }
 
 pub async fn promote(

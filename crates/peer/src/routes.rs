@@ -37,7 +37,7 @@ use crate::peer::Peer;
 use crate::peers::Peers;
 use crate::stream::Admitted;
 use crate::stream_kind::StreamKind;
-use crate::{conditions, reader, snapshot, stream};
+use crate::{conditions, kept_hashes, reader, snapshot, stream};
 
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -76,6 +76,7 @@ pub async fn respond(
         "/kelson/low-disk" => plain_text(&request, local.server().is_low_on_disk()),
         "/kelson/activity" => plain_text(&request, local.server().activity().name()),
         "/kelson/fitness" => plain_text(&request, local.server().fitness().name()),
+        "/kelson/hashes" => plain_text(&request, kept_hashes::encode(&local.server().kept_hashes())),
         "/version" => version(local, &request),
         path if path.starts_with("/raft/stream/") => open_stream(local, peers, &request, takeover).await,
         path if path.starts_with("/members/promote/") => promote(local, &request).await,

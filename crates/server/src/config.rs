@@ -47,6 +47,8 @@ pub struct Config {
     pub maintenance: Maintenance,
     /// Whether damaged or lost data is repaired without an operator. Damage is found and refused in any case.
     pub auto_repair: bool,
+    /// How often the scrubber reads all data; with `None` it only examines pages that a read has found bad.
+    pub scrub_interval: Option<Duration>,
     pub backend_batch_interval: Duration,
     pub backend_batch_limit: usize,
     pub max_request_bytes: usize,
@@ -166,6 +168,7 @@ impl Config {
             quota_backend_bytes: 0,
             maintenance: Maintenance::Auto,
             auto_repair: true,
+            scrub_interval: Some(Duration::from_secs(24 * 3600)),
             backend_batch_interval: Duration::from_millis(100),
             backend_batch_limit: 10_000,
             max_request_bytes: 1_572_864,

@@ -5,7 +5,7 @@
 //! | layer | role |
 //! |---|---|
 //! | `boot` | reads the data directory and assembles the member |
-//! | `tasks` | work beside requests: lease expiry, automatic compaction, corruption checks, versions, usage |
+//! | `tasks` | work beside requests: lease expiry, automatic compaction, the scrubber, corruption checks, versions, usage |
 //! | `requests` | the methods of [`Server`] |
 //! | `stages` | the pipeline: raft, log, apply, backend, watch history |
 //! | `state` | the data and queues that the layers above share |
@@ -37,7 +37,7 @@ pub use requests::members::JoinAs;
 pub use requests::reads::ReadMode;
 pub use requests::server::Server;
 pub use space::Activity;
-pub use state::answers::HashKvAnswer;
+pub use state::answers::{HashKvAnswer, KeptHashes};
 pub use state::clock::Clock;
 pub use state::conditions::{Condition, ConditionKind, Conditions, FailuresExplained};
 pub use state::environment::Environment;

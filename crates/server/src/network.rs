@@ -16,7 +16,7 @@ use membership::{ClusterId, Member, MemberId, Version};
 use raft::Message;
 use space::Activity;
 
-use crate::state::answers::HashKvAnswer;
+use crate::state::answers::{HashKvAnswer, KeptHashes};
 use crate::state::repair::Fitness;
 use crate::state::snapshot_reader::SnapshotReader;
 
@@ -67,6 +67,9 @@ pub trait Network: Send + Sync + 'static {
 
     /// Asks whether the member is damaged or repairing: `GET /kelson/fitness`. Go's etcd answers with status 404.
     fn ask_fitness(&self, url: &str, limit: Duration) -> Asked<Fitness>;
+
+    /// Fetches the hashes of the member's latest compactions: `GET /kelson/hashes`. Go's etcd answers with an error.
+    fn ask_kept_hashes(&self, url: &str, limit: Duration) -> Asked<KeptHashes>;
 
     /// Asks the leader to promote a learner, authorised by the client's `token`. Returns the new member list.
     /// Source: `POST /members/promote/<id>`.
@@ -189,6 +192,10 @@ impl Network for NoNetwork {
     }
 
     fn ask_fitness(&self, _: &str, _: Duration) -> Asked<Fitness> {
+        no_network()
+    }
+
+    fn ask_kept_hashes(&self, _: &str, _: Duration) -> Asked<KeptHashes> {
         no_network()
     }
 

@@ -194,6 +194,10 @@ fn set(flag: &'static Flag, slot: Slot<'_>, value: &Value, path: &str) -> Result
             *place = number.ok_or_else(|| fail("uint32"))?;
         }
         Slot::Int(place) => *place = integer(value).ok_or_else(|| fail(signed_type(flag)))?,
+        // etcd's own keys take only nanoseconds. Go's etcd lacks this key, so it may also be written as on the command line.
+        slot @ Slot::Duration(_) if flag.name == "scrub-interval" && value.is_string() => {
+            set_from_text(flag, slot, value.as_str().unwrap_or_default())?;
+        }
         Slot::Duration(place) => *place = GoDuration(integer(value).ok_or_else(|| fail("time.Duration"))?),
         Slot::List(place) => *place = list(value).ok_or_else(|| fail("[]string"))?,
         // Compat: sets are YAML lists, except `host-whitelist`, which is a comma-separated string.

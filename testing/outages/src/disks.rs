@@ -9,13 +9,15 @@ use support::failure::Outcome;
 
 use crate::evidence::{Condition, READ_ONLY, expect_parts};
 use crate::gateway::Clients;
-use crate::member::{WAIT, cluster};
+use crate::member::{Member, WAIT, cluster};
 use crate::{Scenario, Site, remedy};
 
 pub const SCENARIOS: &[Scenario] = &[
     ("slow-disk", slow_disk),
     ("slow-wal-dir", slow_wal_dir),
     ("corrupt", corrupt),
+    ("hash-mismatch", hash_mismatch),
+    ("scrubbed-wal", scrubbed_wal),
     ("damaged-wal", damaged_wal),
     ("unmounted-wal", unmounted_wal),
     ("full-disk", |site| failing_disk(site, "full", &["space left on device", "df -h"])),
@@ -52,16 +54,21 @@ fn slow_wal_dir(site: &Site) -> Outcome {
     a.recovers(SLOW)
 }
 
-fn corrupt(site: &Site) -> Outcome {
-    let [mut a, _b, mut c] = cluster(site, &["--corrupt-check-time=5s"])?;
-    c.run(&format!("etcdctl put marker {MARKER}"))?;
-    c.terminate()?;
-    let db = c.data_dir.join("member/snap/db");
+/// Changes a value on one member, so that only its hashes show the change.
+fn diverge(member: &mut Member) -> Outcome {
+    member.run(&format!("etcdctl put marker {MARKER}"))?;
+    member.terminate()?;
+    let db = member.data_dir.join("member/snap/db");
     damage(&db)?;
     // Without the seals, as after a commit by etcd, no checksum covers the page that holds this small store.
     let file = fs::File::options().write(true).open(&db)?;
     [88, 4096 + 88].into_iter().try_for_each(|seal| file.write_all_at(&[0; 36], seal))?;
-    c.start()?;
+    member.start()
+}
+
+fn corrupt(site: &Site) -> Outcome {
+    let [mut a, _b, mut c] = cluster(site, &["--corrupt-check-time=5s"])?;
+    diverge(&mut c)?;
     let help = a.suffers(READ_ONLY, &["CORRUPT", "etcdctl member remove", "etcdctl member add"])?;
     a.run(remedy::command(&help, "etcdctl endpoint hashkv")?)?;
     remedy::remove(&help, &c, &a)?;
@@ -69,6 +76,41 @@ fn corrupt(site: &Site) -> Outcome {
     remedy::join(&help, &mut c, &a)?;
     a.recovers(READ_ONLY)?;
     expect_parts(&c.run("etcdctl get marker")?.stdout, &[MARKER])
+}
+
+fn hash_mismatch(site: &Site) -> Outcome {
+    const MISMATCH: Condition = Condition("HashMismatch", "the members' data differ");
+    let [mut a, _b, mut c] = cluster(site, &[])?;
+    diverge(&mut c)?;
+    c.wait_for_write()?;
+    a.run("etcdctl compaction 3")?;
+    a.wait_until("the odd member's name", |a| {
+        a.http("GET", "/readyz?verbose", "").is_ok_and(|page| page.text().contains("differs from c"))
+    })?;
+    a.shows(MISMATCH, &[])?;
+    c.shows(MISMATCH, &[])?;
+    expect_parts(
+        &a.run("etcdctl endpoint hashkv --cluster --rev=3")?.stderr,
+        &["hashes differ at revision 3"],
+    )?;
+    c.run("etcdctl snapshot save odd.db")?;
+    c.terminate()?;
+    fs::rename(c.data_dir.join("member"), c.dir.join("away"))?;
+    c.serve()?;
+    a.recovers(MISMATCH)?;
+    expect_parts(&c.run("etcdctl get marker")?.stdout, &[MARKER])
+}
+
+fn scrubbed_wal(site: &Site) -> Outcome {
+    let [mut a] = cluster(site, &["--scrub-interval=1s"])?;
+    a.run(&format!("etcdctl put marker {MARKER}"))?;
+    damage(&a.data_dir.join("member/wal/0000000000000000-0000000000000000.wal"))?;
+    a.recovers(Condition("DamagedLog", "the write-ahead log is damaged"))?;
+    expect_parts(&a.run("etcdctl endpoint status")?.stderr, &["Last scrub of "])?;
+    a.terminate()?;
+    a.run(&format!("etcdutl verify --data-dir {}", a.data_dir.display()))?;
+    a.serve()?;
+    expect_parts(&a.run("etcdctl get marker")?.stdout, &[MARKER])
 }
 
 fn damaged_wal(site: &Site) -> Outcome {

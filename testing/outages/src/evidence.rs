@@ -26,7 +26,11 @@ pub const READ_ONLY: Condition = Condition("ReadOnly", "read-only");
 impl Condition {
     /// Returns the start of its log line's message, up to the closing quote or to the figures.
     fn logged(self) -> String {
-        format!(r#""msg":"{}{}"#, self.1, if self.0 == "Reserve" { ": " } else { "\"" })
+        format!(
+            r#""msg":"{}{}"#,
+            self.1,
+            if matches!(self.0, "Reserve" | "HashMismatch") { ": " } else { "\"" }
+        )
     }
 }
 

@@ -14,7 +14,7 @@ use prost::Message as _;
 use proto::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use raft::Message;
 use server::{
-    Activity, AskError, Asked, Error, Fitness, HashKvAnswer, LeaseKeys, Network, RemoteCluster,
+    Activity, AskError, Asked, Error, Fitness, HashKvAnswer, KeptHashes, LeaseKeys, Network, RemoteCluster,
     RemoteVersion, Server, SnapshotReader,
 };
 
@@ -131,6 +131,15 @@ impl<L: Link> Network for MemoryNetwork<L> {
 
     fn ask_fitness(&self, url: &str, _: Duration) -> Asked<Fitness> {
         Box::pin(ready(self.connect(url).map(|server| server.fitness())))
+    }
+
+    fn ask_kept_hashes(&self, url: &str, _: Duration) -> Asked<KeptHashes> {
+        Box::pin(ready(self.connect(url).map(|server| {
+            let (mut kept, is_corrupt) =
+                (server.kept_hashes(), self.0.corrupts_hashes_of(server.member_id()));
+            kept.hashes.iter_mut().for_each(|kept| kept.hash ^= u32::from(is_corrupt));
+            kept
+        })))
     }
 
     fn ask_promote(&self, url: &str, id: MemberId, _: Option<&[u8]>, _: Duration) -> Asked<Vec<Member>> {

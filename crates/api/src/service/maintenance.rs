@@ -80,6 +80,7 @@ impl Services {
                 target_version: downgrade.map_or_else(String::new, |job| job.target_version.clone()),
             }),
             conditions: if request.with_conditions { server.current_conditions() } else { Vec::new() },
+            last_scrub: if request.with_conditions { server.metrics().scrub.last_finished.get() } else { 0 },
         }))
     }
 

@@ -1,16 +1,16 @@
 //! `endpoint`: shows the health, status or hash of each endpoint.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use cobra::{Command, Exit, Flag, Invocation, Outcome, exit, print_diagnostic};
-use proto::etcdserverpb::{AlarmType, MemberListRequest, RangeRequest};
+use proto::etcdserverpb::{AlarmType, HashKvResponse, MemberListRequest, RangeRequest};
 use tokio::task::JoinSet;
 
 use super::group;
 use crate::connection::Session;
-use crate::output::Answer;
 use crate::output::answer::Health;
+use crate::output::{Answer, last_scrub};
 use crate::{hints, wait};
 
 pub const CLUSTER: Flag = Flag::bool("cluster", "use all endpoints from the cluster member list");
@@ -151,6 +151,9 @@ async fn status(mut invocation: Invocation) -> Outcome {
     session.format.print(&Answer::EndpointStatus(&all))?;
     if session.format.is_for_people() {
         for (endpoint, response) in &all {
+            if let Some(time) = last_scrub(response) {
+                print_diagnostic(format!("Last scrub of {endpoint}: finished at {time}"));
+            }
             for condition in &response.conditions {
                 print_diagnostic(format!("Condition of {endpoint}: {condition}"));
             }
@@ -175,5 +178,54 @@ async fn hashkv(mut invocation: Invocation) -> Outcome {
         }
     }
     session.format.print(&Answer::EndpointHashKv(&all))?;
+    differences(&all, revision).into_iter().for_each(print_diagnostic);
     failure.map_or(Ok(()), |error| Err(error.into()))
+}
+
+/// Returns a warning for each group of responses that must have the same hash, but do not: those of one cluster, one
+/// revision and one compaction. `requested` is the value of `--rev`.
+fn differences(all: &[(String, HashKvResponse)], requested: i64) -> Vec<String> {
+    let mut groups = BTreeMap::<_, BTreeMap<u32, Vec<&str>>>::new();
+    for (endpoint, response) in all {
+        let header = response.header.unwrap_or_default();
+        // Compat: etcd 3.5 does not say which revision it has hashed.
+        let revision = [response.hash_revision, requested].into_iter().find(|revision| *revision != 0);
+        let group = (header.cluster_id, revision.unwrap_or(header.revision), response.compact_revision);
+        groups.entry(group).or_default().entry(response.hash).or_default().push(endpoint);
+    }
+    let warning = |((_, revision, _), sides): ((u64, i64, i64), BTreeMap<u32, Vec<&str>>)| {
+        let sides: Vec<_> =
+            sides.iter().map(|(hash, on)| format!("{hash} on {}", on.join(" and "))).collect();
+        format!(
+            "Warning: the hashes differ at revision {revision}: {}. The majority may be the wrong side: compare the \
+             keys that each member serves, and save a snapshot of a member before you replace it",
+            sides.join(", ")
+        )
+    };
+    groups.into_iter().filter(|(_, sides)| sides.len() > 1).map(warning).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::etcdserverpb::ResponseHeader;
+
+    use super::*;
+
+    #[test]
+    fn only_hashes_of_one_cluster_revision_and_compaction_are_compared() {
+        let answer = |endpoint: &str, cluster_id, revision, compact_revision, hash| {
+            let header = Some(ResponseHeader { cluster_id, revision, ..ResponseHeader::default() });
+            (endpoint.to_owned(), HashKvResponse { header, hash, compact_revision, hash_revision: 0 })
+        };
+        let mut all = vec![
+            answer("a", 1, 9, 4, 1),
+            answer("b", 2, 9, 4, 2),
+            answer("c", 1, 8, 4, 3),
+            answer("d", 1, 9, 5, 4),
+        ];
+        assert_eq!(differences(&all, 0), [""; 0]);
+        assert!(differences(&all, 7)[0].contains("at revision 7: 1 on a, 3 on c. "));
+        all.extend([answer("e", 1, 9, 4, 1), answer("f", 1, 9, 4, 5)]);
+        assert!(differences(&all, 0)[0].contains("at revision 9: 1 on a and e, 5 on f. "));
+    }
 }

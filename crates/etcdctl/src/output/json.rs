@@ -52,6 +52,7 @@ pub fn render(answer: &Answer<'_>, hex: bool) -> Json {
             if !response.conditions.is_empty() {
                 fields.push(("Conditions", Json::list(&response.conditions, condition)));
             }
+            fields.extend(super::last_scrub(response).map(|time| ("LastScrub", Json::Text(time))));
             Json::Object(fields)
         })),
         Answer::EndpointHashKv(all) => null_if_empty(Json::list(all, |(endpoint, response)| {

@@ -16,6 +16,7 @@ pub use answer::Answer;
 
 use cobra::exit::{self, Exit, Outcome};
 use cobra::print;
+use proto::etcdserverpb::StatusResponse;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
@@ -65,6 +66,12 @@ impl Format {
             }
         }
     }
+}
+
+/// Returns when the member's scrubber last finished, in RFC 3339. Returns `None` if it never has, or for Go's etcd.
+pub fn last_scrub(status: &StatusResponse) -> Option<String> {
+    let time = jiff::Timestamp::from_second(status.last_scrub).ok();
+    time.filter(|_| status.last_scrub > 0).map(|time| time.to_string())
 }
 
 fn unsupported(format: &str) -> Exit {

@@ -146,6 +146,9 @@ fn endpoints() {
         "h:1, 20, 3.7.4, 3.7.0, 25 kB, 16 kB, 34%, 2.1 GB, true, false, 2, 5, 5, , , false\n"
     );
     assert!(text("json", false, &Answer::EndpointStatus(&all)).ends_with("\"downgradeInfo\":{}}}]\n"));
+    let scrubbed = [("h:1".to_owned(), StatusResponse { last_scrub: 1_700_000_000, ..all[0].1.clone() })];
+    let json = text("json", false, &Answer::EndpointStatus(&scrubbed));
+    assert!(json.ends_with("{}},\"LastScrub\":\"2023-11-14T22:13:20Z\"}]\n"), "{json}");
     assert_eq!(text("json", false, &Answer::EndpointStatus(&[])), "null\n");
     assert_eq!(
         refusal("protobuf", &Answer::EndpointStatus(&all)).message.unwrap(),

@@ -123,6 +123,7 @@ fn peer_requests_return_the_same_as_local_calls() {
         let version = asking.ask_version(url, limit).await.expect("a response");
         assert_eq!(version.server.without_patch(), Version::new(3, 7));
         assert_eq!(asking.ask_low_disk(url, limit).await, Ok(false));
+        assert_eq!(asking.ask_kept_hashes(url, limit).await, Ok(server.kept_hashes()));
         assert_eq!(asking.ask_activity(url, limit).await, Ok(server::Activity::Idle));
         assert_eq!(asking.ask_downgrade_enabled(url, limit).await, Ok(false));
         let refused = |status, text: &str| AskError::Refused { status, text: text.to_owned() };

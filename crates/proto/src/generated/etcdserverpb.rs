@@ -931,6 +931,8 @@ pub struct StatusResponse {
     pub downgrade_info: ::core::option::Option<DowngradeInfo>,
     #[prost(message, repeated, tag = "1000")]
     pub conditions: ::prost::alloc::vec::Vec<Condition>,
+    #[prost(int64, tag = "1001")]
+    pub last_scrub: i64,
 }
 #[allow(clippy::large_enum_variant)]
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -37,16 +37,7 @@ pub(super) fn evidence(
     cluster: &Cluster,
     applied: Applied,
 ) -> Option<Evidence> {
-    // Only etcd applies entries before it has synced them, and each of its writes ends at the first hard
-    // state that follows an entry. So a hard state between entries shows a further write, which began after
-    // the earlier one was synced.
-    if applied.index > log.last_index() && later.has_state_between_entries {
-        return Some(Evidence::Applied(applied.index));
-    }
-    if later.commit > log.last_index() && is_lone(log, me, cluster, applied.index) {
-        return Some(Evidence::Committed(later.commit));
-    }
-    later.continues_after_snapshot.then_some(Evidence::LaterWrites)
+    later.evidence(log.last_index(), applied.index, || is_lone(log, me, cluster, applied.index))
 }
 
 /// Returns whether this member was certainly the only voter at the end of the readable log.

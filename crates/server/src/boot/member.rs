@@ -29,6 +29,7 @@ use crate::state::environment::Environment;
 use crate::state::inlet::{Flow, Inlet, TakesTurns};
 use crate::state::inputs::{ApplyInput, BackendInput, Batch, LogInput, RaftInput, WatchHistoryInput};
 use crate::state::lessor::SharedLessor;
+use crate::state::log_health::LogHealth;
 use crate::state::lost_data::Origin;
 use crate::state::metrics::Metrics;
 use crate::state::passwords::Passwords;
@@ -369,10 +370,12 @@ fn share(
     };
     let files = Files {
         database: FileProgress::default(),
+        open_database: ArcSwapOption::empty(),
         storage_version: ArcSwapOption::new(booted.storage_version.map(Arc::new)),
         space: Space::new(&config),
         no_space_alarm_wanted: watch::Sender::new(false),
         log_syncs: SlowSyncs::new(clock.clone(), config.heartbeat_interval),
+        log_health: LogHealth::default(),
         database_syncs: SlowSyncs::new(clock.clone(), config.heartbeat_interval),
         batches_to_backend,
         to_backend,

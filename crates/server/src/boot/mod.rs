@@ -32,6 +32,9 @@ mod refill;
 mod remains;
 mod repair;
 mod restart;
+#[cfg(test)]
+mod scrubber_tests;
+mod unreadable_page;
 
 use std::fmt;
 use std::path::{Path, PathBuf};

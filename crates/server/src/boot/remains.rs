@@ -96,6 +96,9 @@ impl Dir<'_> {
     }
 
     fn open_db_to_read(&self) -> Option<Db> {
+        if self.has_unreadable_page() {
+            return None;
+        }
         let file = self.disk.open(&self.db_path, OpenMode::ReadOnly).ok()?;
         Db::open(file, bolt::Options { read_only: true, ..backend::options(self.config) }).ok()
     }

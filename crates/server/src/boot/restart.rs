@@ -20,6 +20,7 @@ pub(super) const RESTORED: Term = Term(1);
 impl Dir<'_> {
     /// Reads and checks everything before it changes the WAL, so that a failed start destroys no evidence.
     pub(super) fn restart(&self) -> Result<Booted> {
+        self.scrub_after_unreadable_page()?;
         let snapshots = wal::valid_snapshots(self.disk.as_ref(), &self.wal_dir)?;
         let origin = self.admit_log(&snapshots)?;
         let snapshot = self.newest_usable_snapshot(snapshots)?;

@@ -168,8 +168,12 @@ impl Server {
             AlarmKind::NoSpace => self.no_space_help(),
             AlarmKind::Corrupt => format!(
                 "the members' data differ: run etcdctl endpoint hashkv --cluster, and compare at one revision. If a \
-                 majority agrees, replace the other member: {}. As soon as it is removed, run etcdctl alarm disarm",
-                Repair::replace_unknown()
+                 majority agrees, replace the other member: {}. As soon as it is removed, run etcdctl alarm disarm{}",
+                Repair::replace_unknown(),
+                // An emptied member of Go's etcd could vote with what it has forgotten.
+                self.refill("NAME").map_or_else(String::new, |refill| format!(
+                    ". If that member runs this release of Kelson, it can keep its ID instead: {refill}; then disarm the alarm"
+                ))
             ),
         };
         let size = |bytes: i64| size(bytes.unsigned_abs());
@@ -180,6 +184,13 @@ impl Server {
             .with("size-in-use", size(self.file().size_in_use()))
             .with("quota", self.config().quota().map_or_else(|| "none".to_owned(), size));
         Some(condition.about(kind.name()))
+    }
+
+    /// Returns the steps that refill the member `name`, or `None` if an emptied member would not refill itself. The
+    /// other members are taken to share this member's `--auto-repair`.
+    pub(crate) fn refill(&self, name: &str) -> Option<Repair> {
+        let voters = self.cluster().members().filter(|member| !member.is_learner).count();
+        (voters >= 3 && self.config().auto_repair).then(|| Repair::Refill { name: name.to_owned() })
     }
 
     fn slow_disk(&self, syncs: &SlowSyncs, dir: &Path) -> Option<Condition> {

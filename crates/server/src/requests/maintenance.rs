@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::requests::server::Server;
-use crate::state::answers::HashKvAnswer;
+use crate::state::answers::{HashKvAnswer, KeptHashes};
 use crate::state::file_hash::FileHash;
 use crate::state::inputs::BackendInput;
 use crate::state::read_waiters::Until;
@@ -77,6 +77,12 @@ impl Server {
             answer
         });
         hashed.await?
+    }
+
+    /// Returns the hashes of the latest compactions. Reads no key.
+    pub fn kept_hashes(&self) -> KeptHashes {
+        let hashes = self.shared.store.compaction_hashes.lock().newer_than(Revision::ZERO);
+        KeptHashes { cluster_id: self.cluster_id(), member_id: self.member_id(), hashes }
     }
 
     /// Returns a consistent snapshot of the database file with everything applied before the call.

@@ -129,6 +129,7 @@ impl LogStage {
         to_raft: Inlet<RaftInput>,
         to_apply: Inlet<ApplyInput>,
     ) -> LogStage {
+        *shared.files.log_health.synced_end.lock() = Some(wal.synced_end());
         LogStage {
             wal,
             local: shared.local.clone(),
@@ -220,7 +221,14 @@ impl LogStage {
         }
         if let Some((index, term, conf_state)) = snapshot {
             self.save_snapshot(index, term, &conf_state)?;
+            self.set_damage_aside(index);
         }
+        if let Some(damaged) =
+            self.files.log_health.damaged_segment().filter(|_| self.local.may_set_log_aside())
+        {
+            self.wal.leave_segment(damaged)?;
+        }
+        *self.files.log_health.synced_end.lock() = Some(self.wal.synced_end());
         Ok(flow)
     }
 
@@ -330,6 +338,34 @@ impl LogStage {
             self.wal.append(Some(&HardState { commit: applied, ..hard_state }), &[])?;
         }
         Ok(())
+    }
+
+    /// Takes a damaged segment out of the log, if the checkpoint at `index` has made that segment obsolete.
+    fn set_damage_aside(&mut self, index: Index) {
+        let Some(segment) = self.files.log_health.damaged_segment() else { return };
+        let path = segment.path_in(self.wal.dir());
+        if !self.local.may_set_log_aside() {
+            // The segment stays until it is purged like any other.
+            if self.local.disk.exists(&path).is_ok_and(|exists| !exists) {
+                self.files.log_health.clear(segment);
+            }
+            return;
+        }
+        match self.wal.set_aside(segment, index) {
+            Ok(false) => {}
+            Ok(true) => {
+                tracing::warn!(
+                    segment = %path.display(),
+                    snapshot_index = index.0,
+                    help = "no data is lost. Check the disk with dmesg; the files *.aside.broken may be deleted",
+                    "set the write-ahead log aside up to its damaged segment"
+                );
+                self.files.log_health.clear(segment);
+            }
+            Err(error) => {
+                tracing::warn!(%error, "failed to set a damaged segment of the write-ahead log aside")
+            }
+        }
     }
 
     fn save_snapshot(&mut self, index: Index, term: Term, conf_state: &ConfState) -> Result<(), wal::Error> {

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use mvcc::Revision;
+use membership::{ClusterId, MemberId};
+use mvcc::{KvHash, Revision};
 use raft::{Index, Term};
 
 /// The hash of the keys, and the range of revisions that it covers.
@@ -14,6 +15,15 @@ pub struct HashKvAnswer {
     pub hash_revision: Revision,
     /// The store's revision at the time of the request.
     pub revision: Revision,
+}
+
+/// The hashes that a member has computed in its latest compactions, newest first. A restart or a snapshot from the
+/// leader empties the list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeptHashes {
+    pub cluster_id: ClusterId,
+    pub member_id: MemberId,
+    pub hashes: Vec<KvHash>,
 }
 
 /// The match indexes of a follower and of the leader itself.

@@ -30,6 +30,7 @@ const SUBJECTS_MAX: usize = 16;
 pub enum ConditionKind {
     Repairing,
     Damage,
+    DamagedLog,
     NoLeader,
     ReadOnly,
     HashMismatch,
@@ -45,9 +46,10 @@ pub enum ConditionKind {
 }
 
 impl ConditionKind {
-    const ALL: [ConditionKind; 14] = [
+    const ALL: [ConditionKind; 15] = [
         ConditionKind::Repairing,
         ConditionKind::Damage,
+        ConditionKind::DamagedLog,
         ConditionKind::NoLeader,
         ConditionKind::ReadOnly,
         ConditionKind::HashMismatch,

@@ -14,6 +14,14 @@ pub enum FileHealth {
     Damaged(String),
 }
 
+impl FileHealth {
+    /// Returns the page that a suspicion names, as in `corrupt database: page 7: …`.
+    pub fn suspected_page(&self) -> Option<u64> {
+        let FileHealth::Suspect(evidence) = self else { return None };
+        evidence.split("page ").find_map(|rest| rest.split_once(':')?.0.parse().ok())
+    }
+}
+
 impl Local {
     /// Reports a page that failed its check. Does nothing if damage is already suspected or confirmed.
     pub fn suspect_damage(&self, evidence: String) {

@@ -18,6 +18,7 @@ pub struct Metrics {
     pub mvcc: MvccMetrics,
     pub lease: LeaseMetrics,
     pub usage: UsageMetrics,
+    pub scrub: ScrubMetrics,
 }
 
 #[derive(Clone)]
@@ -129,6 +130,17 @@ pub struct UsageMetrics {
     pub writes: IntCounterVec,
 }
 
+/// The work of the scrubber. etcd has no such metrics.
+#[derive(Clone)]
+pub struct ScrubMetrics {
+    pub interval: Gauge,
+    /// Unix time in seconds, or 0 if no pass is known to have finished.
+    pub last_finished: IntGauge,
+    pub bad_pages: IntCounter,
+    pub bad_segments: IntCounter,
+    pub corrected_pages: IntCounter,
+}
+
 /// Creates and registers metrics. Panics on a duplicate name.
 struct Maker<'a>(&'a Registry);
 
@@ -199,6 +211,7 @@ impl Metrics {
             mvcc: MvccMetrics::new(&make),
             lease: LeaseMetrics::new(&make),
             usage: UsageMetrics::new(&make),
+            scrub: ScrubMetrics::new(&make),
             registry: registry.clone(),
         };
         make.unused_gauges(&[
@@ -464,6 +477,30 @@ impl UsageMetrics {
             history_bytes: gauges("kelson_usage_history_bytes", "Bytes that a compaction would free."),
             growth_bytes: gauges("kelson_usage_growth_bytes", "Change of the live bytes in the last hour."),
             writes: make.counters("kelson_usage_writes_total", "Keys put or deleted.", &["kind"]),
+        }
+    }
+}
+
+impl ScrubMetrics {
+    fn new(make: &Maker) -> ScrubMetrics {
+        let damage = make.counters(
+            "kelson_scrub_damage_found_total",
+            "Bad pages of the database file, and bad segments of the write-ahead log.",
+            &["file"],
+        );
+        ScrubMetrics {
+            interval: make
+                .register(Gauge::new("kelson_scrub_interval_seconds", "The value of --scrub-interval.")),
+            last_finished: make.gauge(
+                "kelson_scrub_last_finished_timestamp_seconds",
+                "When the scrubber last finished reading all data, in seconds since 1970. 0 is never.",
+            ),
+            bad_pages: damage.with_label_values(&["database"]),
+            bad_segments: damage.with_label_values(&["log"]),
+            corrected_pages: make.counter(
+                "kelson_scrub_corrected_pages_total",
+                "Bad pages that were corrected on the disk or dropped from the page cache.",
+            ),
         }
     }
 }

@@ -6,8 +6,10 @@
 mod auto_compaction;
 mod cluster_version;
 pub mod corruption;
+mod damaged_log;
 mod diagnosis;
 mod first_election;
+mod hash_comparison;
 mod lease_checkpoints;
 mod lease_expiry;
 mod newcomer;
@@ -15,6 +17,7 @@ mod page_checks;
 mod publish;
 mod repair;
 mod revision_times;
+mod scrubber;
 mod space;
 mod usage;
 
@@ -63,6 +66,8 @@ pub fn spawn(server: &Server, shared: &Shared, runtime: &Handle) -> JoinSet<()> 
     tasks.spawn_on(auto_compaction::compact_automatically(server(), local()), runtime);
     tasks.spawn_on(corruption::compare_keys(server(), local()), runtime);
     tasks.spawn_on(corruption::compare_compactions(server(), local(), store()), runtime);
+    tasks.spawn_on(hash_comparison::compare_hashes(server(), local()), runtime);
+    tasks.spawn_on(damaged_log::make_damage_obsolete(server(), local(), files()), runtime);
     tasks.spawn_on(cluster_version::monitor_versions(server(), local(), consensus(), files()), runtime);
     tasks.spawn_on(cluster_version::end_downgrade(server(), local()), runtime);
     tasks.spawn_on(space::raise_alarm_when_wanted(server(), files()), runtime);
@@ -79,5 +84,9 @@ pub fn spawn(server: &Server, shared: &Shared, runtime: &Handle) -> JoinSet<()> 
 
 /// Returns the member's workers. A member gives each a thread, and the simulator runs their turns.
 pub fn workers(shared: &Shared) -> Vec<Box<dyn Worker>> {
-    vec![Box::new(usage::UsageWorker::new(shared.local.clone(), shared.store.clone()))]
+    let (local, files) = (|| shared.local.clone(), shared.files.clone());
+    vec![
+        Box::new(usage::UsageWorker::new(local(), shared.store.clone())),
+        Box::new(scrubber::Scrubber::new(local(), shared.consensus.clone(), files)),
+    ]
 }

@@ -7,10 +7,10 @@ use apply::AlarmKind;
 use disk::Disk;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, CompactionRequest};
-use server::{Config, Error, Server};
+use server::{ClusterState, Config, Error, Server};
 use tokio::time::{sleep, timeout};
 
-use crate::{Cluster, PATIENCE, count, put_with_retries, runtime, with_retries};
+use crate::{Cluster, PATIENCE, config, count, put_with_retries, runtime, with_retries};
 
 pub async fn compact_all(server: &Server) {
     let request = CompactionRequest { revision: server.view().revision().to_wire(), physical: false };
@@ -64,6 +64,41 @@ fn a_disarmed_corrupt_alarm_is_raised_again_while_the_hashes_differ() {
                 with_retries(|| server.alarm(disarm)).await.expect("disarmed");
             }
         }
+    });
+}
+
+/// Returns the text of the member's condition `HashMismatch`, or an empty one.
+fn mismatch(server: &Server) -> String {
+    let conditions = server.current_conditions().into_iter();
+    conditions.filter(|condition| condition.r#type == "HashMismatch").map(|it| it.to_string()).collect()
+}
+
+#[test]
+fn differing_hashes_are_only_a_condition_that_names_the_odd_member() {
+    runtime().block_on(async {
+        let mut cluster = Cluster::of(3).await;
+        cluster.wires.corrupt(cluster.id(2));
+        put_with_retries(cluster.server(0), "key", "v").await;
+        compact_all(cluster.server(0)).await;
+        let shown = async |server: &Server, is_expected: fn(&str) -> bool| {
+            while !is_expected(&mismatch(server)) {
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+        for server in [0, 1].map(|n| cluster.server(n)) {
+            let named = shown(server, |text| text.contains("the majority differs from m2"));
+            timeout(PATIENCE, named).await.expect("a condition in time");
+            let text = mismatch(server);
+            assert!(text.contains("may be the wrong side") && text.contains("stop m2, move its"), "{text}");
+            assert_eq!(server.alarms(), []);
+        }
+        put_with_retries(cluster.server(2), "other", "v").await;
+        assert_eq!(count(cluster.server(2)).await, 2);
+
+        // A member that was refilled has no hash of the old data, like one that has only restarted.
+        cluster.stop(2).await;
+        cluster.start(config(2, &[0, 1, 2], ClusterState::New), 2).await;
+        timeout(PATIENCE, shown(cluster.server(0), str::is_empty)).await.expect("its end in time");
     });
 }
 

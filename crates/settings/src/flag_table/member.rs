@@ -95,6 +95,12 @@ pub const FLAGS: &[Flag] = &[
         "Repair damaged or lost data without an operator. If false, damage is still found and never served.",
     ),
     Flag::new(
+        "scrub-interval",
+        Section::Member,
+        |s| Slot::Duration(&mut s.scrub_interval),
+        "How often the database file and the write-ahead log are read from the disk to find damage. 0 disables that.",
+    ),
+    Flag::new(
         "backend-bbolt-freelist-type",
         Section::Member,
         |s| Slot::Text(&mut s.backend_bbolt_freelist_type),

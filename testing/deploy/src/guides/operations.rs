@@ -86,7 +86,7 @@ pub fn lost_majority(cluster: &Cluster, guide: &Guide) -> Outcome {
     lost.iter().try_for_each(|master| master.run(&format!("{CRASH}; rm -r /var/lib/etcd")))?;
     survivor.wait_for("curl -s 127.0.0.1:2381/metrics | grep -x 'etcd_server_has_leader 0'")?;
 
-    survivor.run(&inspect)?;
+    survivor.prints(&inspect, "commit index")?;
     survivor.run(&force)?;
     lost.iter().try_for_each(|master| add_member(master, guide))?;
     // This would drop the new members if the guide had left the setting in place.

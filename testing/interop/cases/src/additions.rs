@@ -16,20 +16,33 @@ pub fn without_check_switch(help: &str) -> String {
     help.split_inclusive('\n').filter(|line| !line.starts_with("  switch  ")).collect()
 }
 
-/// Removes the conditions from the stderr of `endpoint status`. A slow disk can appear at any time.
-pub fn without_condition_lines(stderr: &str) -> String {
-    stderr.split_inclusive('\n').filter(|line| !line.starts_with("Condition of ")).collect()
+/// Removes the commands that only Kelson has from the help of `etcdutl`, and from its suggestions.
+pub fn without_own_etcdutl_commands(output: &str) -> String {
+    let is_own = |line: &str| {
+        ["recover", "verify"]
+            .iter()
+            .any(|name| line.starts_with(&format!("  {name}  ")) || line == format!("\t{name}\n"))
+    };
+    output.split_inclusive('\n').filter(|line| !is_own(line)).collect()
 }
 
-/// Removes the conditions from the stdout of `endpoint status -w json`, and keeps all other bytes.
+/// Removes the conditions and the last scrub from the stderr of `endpoint status`. Both can appear at any time.
+pub fn without_condition_lines(stderr: &str) -> String {
+    let is_added = |line: &str| line.starts_with("Condition of ") || line.starts_with("Last scrub of ");
+    stderr.split_inclusive('\n').filter(|line| !is_added(line)).collect()
+}
+
+/// Removes the conditions and the last scrub from the stdout of `endpoint status -w json`, and keeps all other bytes.
 pub fn without_condition_fields(stdout: &str) -> String {
-    let Some((before, rest)) = stdout.split_once(",\"Conditions\":") else { return stdout.to_owned() };
+    without_field(&without_field(stdout, ",\"Conditions\":"), ",\"LastScrub\":")
+}
+
+fn without_field(json: &str, start: &str) -> String {
+    let Some((before, rest)) = json.split_once(start) else { return json.to_owned() };
     let mut values = Deserializer::from_str(rest).into_iter::<Value>();
     match values.next() {
-        Some(Ok(Value::Array(_))) => {
-            before.to_owned() + &without_condition_fields(&rest[values.byte_offset()..])
-        }
-        _ => stdout.to_owned(),
+        Some(Ok(_)) => before.to_owned() + &without_field(&rest[values.byte_offset()..], start),
+        _ => json.to_owned(),
     }
 }
 
@@ -41,7 +54,7 @@ mod tests {
     fn only_additions_are_removed() {
         assert_eq!(without_hints("a Hint: b\nError: c; d; hint: e\nHint: f\n"), "a Hint: b\nError: c; d\n");
         assert_eq!(without_condition_lines("Failed\nCondition of a:1: slow disk\n"), "Failed\n");
-        let json = r#"[{"b":1,"Conditions":[{"help":"]}"}],"a": 2},{"b":3,"Conditions":[]}]"#;
+        let json = r#"[{"b":1,"Conditions":[{"help":"]}"}],"a": 2},{"b":3,"Conditions":[],"LastScrub":"x"}]"#;
         assert_eq!(without_condition_fields(json), r#"[{"b":1,"a": 2},{"b":3}]"#);
     }
 }

@@ -120,6 +120,9 @@ impl Runner {
         if stdout.contains("etcdctl check [command]") {
             stdout = additions::without_check_switch(&stdout);
         }
+        for output in [&mut stdout, &mut stderr].into_iter().filter(|output| output.contains("etcdutl")) {
+            *output = additions::without_own_etcdutl_commands(output);
+        }
         if raw.code != 0 {
             stderr = additions::without_hints(&stderr);
         }

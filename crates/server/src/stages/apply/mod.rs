@@ -462,7 +462,8 @@ impl ApplyStage {
     /// Starts a checkpoint after more than `--snapshot-count` entries, or if one is forced.
     fn checkpoint_when_due(&mut self) {
         let is_due = self.applied.index > self.snapshot_index.plus(self.shared.local.config.snapshot_count);
-        let is_forced = std::mem::take(&mut self.snapshot_is_forced);
+        let is_requested = self.shared.files.log_health.take_checkpoint_request();
+        let is_forced = std::mem::take(&mut self.snapshot_is_forced) || is_requested;
         if !is_due && !is_forced {
             return;
         }

@@ -49,6 +49,7 @@ use crate::state::failure::FailureKind;
 use crate::state::file_hash::FileHasher;
 use crate::state::inlet::{Flow, Inlet};
 use crate::state::inputs::{BackendInput, Batch, LogInput, RaftInput};
+use crate::state::open_database::OpenDatabase;
 use crate::state::shared::{Files, Local, Shared, Store};
 use crate::state::snapshot_reader::SnapshotReader;
 use compaction::Compaction;
@@ -173,6 +174,7 @@ impl BackendStage {
             automatic_request: None,
             next_measurement: Duration::ZERO,
         };
+        stage.publish_database();
         stage.note_sizes();
         stage
     }
@@ -415,6 +417,15 @@ impl BackendStage {
         self.files.database.pins.note_replaced(self.db.stats().size_bytes());
         self.local.page_checks.add(&db);
         self.db = db;
+        self.publish_database();
+    }
+
+    fn publish_database(&self) {
+        self.files.open_database.store(Some(OpenDatabase::new(
+            self.local.disk.as_ref(),
+            &self.path,
+            &self.db,
+        )));
     }
 
     /// Points the views at the latest commit of the database file.
@@ -491,6 +502,12 @@ impl BackendStage {
         storage::purge_received_snapshots(self.local.disk.as_ref(), dir, applied.index)?;
         metrics.snap_save_total.observe(started.elapsed().as_secs_f64());
         Ok(())
+    }
+}
+
+impl Drop for BackendStage {
+    fn drop(&mut self) {
+        self.files.open_database.store(None);
     }
 }
 

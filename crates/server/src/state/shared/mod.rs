@@ -28,6 +28,8 @@ use tokio::sync::watch;
 use crate::error::Error;
 use crate::state::inputs::{BackendInput, Batch};
 use crate::state::lessor::SharedLessor;
+use crate::state::log_health::LogHealth;
+use crate::state::open_database::OpenDatabase;
 use crate::state::passwords::Passwords;
 use crate::state::progress::FileProgress;
 use crate::state::read_waiters::{ApplyWaiters, ReadQueue};
@@ -89,11 +91,14 @@ pub struct Accounts {
 /// Measurements of the database file and the write-ahead log, and the queues of the backend stage.
 pub struct Files {
     pub database: FileProgress,
+    /// Written by the backend, and `None` once it has stopped. Holding on to it keeps a replaced file on the disk.
+    pub open_database: ArcSwapOption<OpenDatabase>,
     pub storage_version: ArcSwapOption<Version>,
     pub space: Space,
     /// Set by the apply stage to request the NOSPACE alarm; cleared by the task that proposes it.
     pub no_space_alarm_wanted: watch::Sender<bool>,
     pub log_syncs: SlowSyncs,
+    pub log_health: LogHealth,
     pub database_syncs: SlowSyncs,
     pub batches_to_backend: Sender<Batch>,
     pub to_backend: Sender<BackendInput>,
