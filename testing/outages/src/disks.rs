@@ -83,16 +83,14 @@ fn hash_mismatch(site: &Site) -> Outcome {
     let [mut a, _b, mut c] = cluster(site, &[])?;
     diverge(&mut c)?;
     c.wait_for_write()?;
-    a.run("etcdctl compaction 3")?;
+    let written: serde_json::Value = serde_json::from_str(&c.run("etcdctl put later x -w json")?.stdout)?;
+    a.run(&format!("etcdctl compaction {}", written["header"]["revision"]))?;
     a.wait_until("the odd member's name", |a| {
         a.http("GET", "/readyz?verbose", "").is_ok_and(|page| page.text().contains("differs from c"))
     })?;
     a.shows(MISMATCH, &[])?;
     c.shows(MISMATCH, &[])?;
-    expect_parts(
-        &a.run("etcdctl endpoint hashkv --cluster --rev=3")?.stderr,
-        &["hashes differ at revision 3"],
-    )?;
+    expect_parts(&a.run("etcdctl endpoint hashkv --cluster")?.stderr, &["the hashes differ"])?;
     c.run("etcdctl snapshot save odd.db")?;
     c.terminate()?;
     fs::rename(c.data_dir.join("member"), c.dir.join("away"))?;
