@@ -18,6 +18,7 @@ use crate::requests::server::Server;
 use crate::stages::apply::check_proposed;
 use crate::state::inputs::RaftInput;
 use crate::state::metrics::DiskMetrics;
+use crate::state::repair::Arrival;
 
 /// Messages from peers are dropped while raft's queue holds this many inputs. Raft tolerates the loss.
 /// Source: etcd `server/etcdserver/api/rafthttp/peer.go`, whose queue of proposals has the same size.
@@ -156,6 +157,7 @@ impl Server {
             self.shared.local.config.snap_dir(),
             index,
             &self.shared.local.metrics.disk,
+            self.shared.local.repair.arrival.clone(),
         )
     }
 
@@ -174,6 +176,7 @@ pub struct SnapshotWriter {
     path: PathBuf,
     file: Arc<dyn File>,
     written: u64,
+    arrival: Arc<Arrival>,
     synced: u64,
     started: Instant,
     /// Total time of all syncs so far. etcd syncs once, so the sum is reported as one sample.
@@ -190,6 +193,7 @@ impl SnapshotWriter {
         dir: PathBuf,
         index: Index,
         metrics: &DiskMetrics,
+        arrival: Arc<Arrival>,
     ) -> io::Result<SnapshotWriter> {
         let path = storage::received_snapshot(&dir, index);
         // Two members may send the same snapshot, so each transfer has a file of its own.
@@ -205,6 +209,7 @@ impl SnapshotWriter {
             path,
             file,
             written: 0,
+            arrival,
             synced: 0,
             started: Instant::now(),
             sync_time: Duration::ZERO,
@@ -218,6 +223,7 @@ impl SnapshotWriter {
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_at(bytes, self.written)?;
         self.written += bytes.len() as u64;
+        self.arrival.note(self.file.as_ref(), self.written);
         if self.written - self.synced >= SYNC_BYTES {
             self.sync()?;
         }
@@ -265,6 +271,7 @@ impl SnapshotWriter {
 
 impl Drop for SnapshotWriter {
     fn drop(&mut self) {
+        self.arrival.end();
         if !self.is_finished {
             // If the removal fails, the next start removes the file.
             self.disk.remove_file(&self.unfinished).ok();
@@ -290,6 +297,7 @@ mod tests {
             "/snap".into(),
             Index(5),
             &crate::state::metrics::Metrics::new().disk,
+            Arc::default(),
         )
         .unwrap();
         writer.write(&image()).unwrap();
@@ -303,6 +311,20 @@ mod tests {
         let mut image = Vec::new();
         io::Read::read_to_end(&mut bolt::copy::snapshot(&db.begin_read()), &mut image).unwrap();
         image
+    }
+
+    #[test]
+    fn the_progress_is_known_from_the_first_page_on() {
+        let (image, arrival) = (image(), Arc::<Arrival>::default());
+        let metrics = crate::state::metrics::Metrics::new().disk;
+        let mut writer =
+            SnapshotWriter::begin(disk(), "/snap".into(), Index(5), &metrics, arrival.clone()).unwrap();
+        writer.write(&image[..10]).unwrap();
+        assert_eq!(arrival.progress(), None);
+        writer.write(&image[10..4096]).unwrap();
+        assert_eq!(arrival.progress(), Some((4096, image.len() as u64)));
+        drop(writer);
+        assert_eq!(arrival.progress(), None);
     }
 
     #[test]

@@ -16,7 +16,7 @@ mod obstacle;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use disk::{Disk, File};
 use membership::MemberId;
@@ -62,11 +62,29 @@ pub struct Resumed {
     pub _lock: Option<Arc<dyn File>>,
 }
 
-/// The progress of the snapshot that is arriving. Both figures are 0 while none is.
+/// The received and the total bytes of the snapshot that is arriving.
 #[derive(Debug, Default)]
-pub struct Arrival {
-    pub received_bytes: AtomicU64,
-    pub total_bytes: AtomicU64,
+pub struct Arrival(Mutex<Option<(u64, u64)>>);
+
+impl Arrival {
+    /// Notes that `file` has grown to `received_bytes`. A transfer announces no size, so it is read from the first page.
+    pub fn note(&self, file: &dyn File, received_bytes: u64) {
+        let read_total = || {
+            let mut head = [0; 128];
+            let len = file.read_at(&mut head, 0).ok()?;
+            bolt::copy::snapshot_size(&head[..len])
+        };
+        let total_bytes = self.progress().map(|(_, total_bytes)| total_bytes).or_else(read_total);
+        *self.0.lock() = total_bytes.map(|total_bytes| (received_bytes, total_bytes));
+    }
+
+    pub fn end(&self) {
+        *self.0.lock() = None;
+    }
+
+    pub fn progress(&self) -> Option<(u64, u64)> {
+        *self.0.lock()
+    }
 }
 
 pub struct RepairState {

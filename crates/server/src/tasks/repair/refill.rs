@@ -1,7 +1,5 @@
 //! The last step: follows the leader until the member has forgotten nothing, and then lets it vote and serve again.
 
-use std::sync::atomic::Ordering;
-
 use raft::{Answer, Index};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -48,20 +46,15 @@ impl Repairer {
         let raft = &self.consensus.raft;
         let Some(leader) = raft.leader() else { return "waiting for the leader".to_owned() };
         let leader = self.name_of(marker, leader.0);
-        let arrival = &self.local.repair.arrival;
-        match (arrival.received_bytes.load(Ordering::Relaxed), arrival.total_bytes.load(Ordering::Relaxed)) {
-            (0, _) if raft.committed() > raft.applied() && raft.applied() == Index::ZERO => {
+        match self.local.repair.arrival.progress() {
+            Some((received_bytes, total_bytes)) => {
+                let received = received_bytes as f64 / unit(total_bytes).0;
+                format!("{received:.1} of {} from {leader}", size(total_bytes))
+            }
+            None if raft.applied() == Index::ZERO && raft.committed() > Index::ZERO => {
                 format!("loading the data from {leader}")
             }
-            (0, _) => format!("entry {} of {} from {leader}", raft.applied(), answer.index),
-            (received, 0) => format!("{} from {leader}", size(received)),
-            (received, total) => format!("{} from {leader}", part(received, total)),
+            None => format!("entry {} of {} from {leader}", raft.applied(), answer.index),
         }
     }
-}
-
-/// Formats a part of a size, such as "1.2 of 3.0 GiB".
-fn part(bytes: u64, total_bytes: u64) -> String {
-    let (unit_bytes, _) = unit(total_bytes);
-    format!("{:.1} of {}", bytes as f64 / unit_bytes, size(total_bytes))
 }
