@@ -1,4 +1,4 @@
-//! Chooses the hints about snapshots and restores. [`cobra::hint`] formats them.
+//! Chooses the hints about snapshots, restores and recoveries. [`cobra::hint`] formats them.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -30,7 +30,7 @@ pub fn for_error(error: &RestoreError, restore: &Restore) -> Option<String> {
         RestoreError::HashMismatch { .. } => {
             file_or(format!("the snapshot was changed or cut off after it was saved: {REPLACE}"))
         }
-        RestoreError::Database(_) => for_file(&restore.snapshot),
+        RestoreError::Database(_) | RestoreError::Damaged(_) => for_file(&restore.snapshot),
         _ => None,
     }
 }
@@ -60,7 +60,16 @@ pub fn for_file(path: &Path) -> Option<String> {
     if let Some((_, program)) = COMPRESSORS.iter().find(|(magic, _)| start.starts_with(magic)) {
         return Some(format!("{name} is compressed: unpack it with \"{program} -dc {name} > NEW_FILE\""));
     }
-    let problem = match open(path, Access::Read, LockWait::UpTo(Duration::ZERO), None) {
+    let opened = open(path, Access::Read, LockWait::UpTo(Duration::ZERO), None);
+    let damage = match &opened {
+        Ok(db) if path.ends_with("member/snap/db") => db.begin_read().verify(None).err(),
+        Err(OpenError::Database { error, .. }) => Some(error.clone()),
+        _ => None,
+    };
+    if let Some(hint) = damage.and_then(|error| for_damaged_member(path, &error)) {
+        return Some(hint);
+    }
+    let problem = match opened {
         Err(OpenError::Database { error, .. }) => match error {
             _ if size_bytes == 0 => "is empty".to_owned(),
             bolt::Error::NoMeta { .. } => "does not begin like an etcd snapshot".to_owned(),
@@ -112,4 +121,50 @@ pub fn after_restore(contents: &Contents, restore: &Restore, is_cluster_given: b
         ));
     }
     hints
+}
+
+/// Returns the hint for an error that shows damage, if `file` is the database file of a data directory.
+pub fn for_damaged_member(file: &Path, error: &bolt::Error) -> Option<String> {
+    if !error.is_damage() && !matches!(error, bolt::Error::NoMeta { .. }) {
+        return None;
+    }
+    let file = std::path::absolute(file).ok().filter(|file| file.ends_with("member/snap/db"))?;
+    Some(format!(
+        "a member with other voters is repaired from them when it starts. For a lone member, run \"etcdutl recover \
+         --data-dir {}\"",
+        file.ancestors().nth(3)?.display()
+    ))
+}
+
+/// Returns the hint for a failed recovery.
+pub fn for_recover(error: &salvage::Error) -> Option<String> {
+    use salvage::Error;
+    let hint = match error {
+        Error::InUse(_) => "stop the member, and keep its supervisor from restarting it",
+        Error::NoData { .. } => {
+            "check --data-dir and --wal-dir, and that their volumes are mounted. Otherwise restore a backup with \
+             \"etcdutl snapshot restore\""
+        }
+        Error::NewerRelease(_) => "use the etcdutl of the release that wrote the file",
+        Error::Backup { .. } => "pass another backup, or none",
+        Error::AuthLost => "pass a snapshot of this cluster with --backup",
+        Error::OtherVoters(_) => {
+            "if a majority of the members can run, start this one, which is then repaired from them. Otherwise stop \
+             all members, and run this command with --force-new-cluster on the one with the newest data"
+        }
+        Error::UnknownMember(_) => "pass the member's --wal-dir or, if its log is gone, its --name",
+        Error::NoRoom { .. } => {
+            "free that space, or copy the data directory to a larger disk and recover the copy"
+        }
+        Error::Unstable => {
+            "the disk is failing: copy the data directory to another disk, and recover the copy"
+        }
+        Error::Io { .. } | Error::Database(_) | Error::Wal(_) => {
+            "no old file has been deleted. Remove the cause, and run the command again"
+        }
+        Error::Unloadable(_) | Error::RevisionTooLarge(_) => {
+            "restore a backup with \"etcdutl snapshot restore\""
+        }
+    };
+    Some(hint.to_owned())
 }

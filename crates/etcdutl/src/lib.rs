@@ -12,6 +12,7 @@ mod log;
 pub mod migrate;
 mod open;
 mod output;
+mod owner;
 mod progress;
 pub mod restore;
 pub mod status;

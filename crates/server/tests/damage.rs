@@ -145,24 +145,36 @@ async fn served(disk: &MemDisk) -> Option<Served> {
 }
 
 #[test]
-fn a_flipped_bit_in_the_log_is_refused_or_harmless() {
+fn a_flipped_bit_in_the_log_is_corrected_or_harmless() {
     runtime().block_on(async {
         let disk = filled().await;
         let intact = served_intact(&disk).await;
         let log = disk.read(Path::new(WAL)).unwrap();
         let used = log.iter().rposition(|byte| *byte != 0).unwrap();
-        let mut refused = 0;
+        let mut corrected = 0;
         for at in positions(used, 40) {
             let damaged = copy_of(&disk);
             let mut bytes = log.clone();
             bytes[at] ^= 1 << (at % 8);
             damaged.write(Path::new(WAL), &bytes).unwrap();
-            match served(&damaged).await {
-                None => refused += 1,
-                Some(served) => assert_eq!(served, intact, "byte {at} of the log"),
-            }
+            assert_eq!(served(&damaged).await.as_ref(), Some(&intact), "byte {at} of the log");
+            corrected += usize::from(damaged.exists(Path::new("/data/member/damaged")).unwrap());
         }
-        assert!(refused > 20, "only {refused} of 40 flips were noticed");
+        assert!(corrected > 20, "only {corrected} of 40 flips were noticed");
+    });
+}
+
+#[test]
+fn a_damaged_file_is_rebuilt_from_a_complete_log_unless_repair_is_off() {
+    runtime().block_on(async {
+        let disk = filled().await;
+        let intact = served_intact(&disk).await;
+        let mut file = disk.read(Path::new(DB)).unwrap();
+        file[2 * 4096..].fill(0);
+        disk.write(Path::new(DB), &file).unwrap();
+        assert!(start_with(&disk, Config { auto_repair: false, ..config() }).is_err());
+        assert_eq!(served(&disk).await, Some(intact));
+        assert!(disk.read(Path::new("/data/member/damaged/salvaged/db")).unwrap() == file);
     });
 }
 

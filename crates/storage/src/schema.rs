@@ -159,6 +159,15 @@ impl Buckets {
             None => tx.delete(self.id(write.bucket), &write.key).map(|_| ()),
         }
     }
+
+    /// Raises the store's revision, and schedules the compaction of all earlier ones.
+    pub fn raise_revision(&self, tx: &mut WriteTx, revision: mvcc::Revision) -> bolt::Result<()> {
+        // Compat: an empty record holds the new revision. It decodes to the empty key, which no request can address.
+        let at = mvcc::compact_revision_to_bytes(revision);
+        tx.put(self.id(Bucket::Key), &at, b"")?;
+        tx.set_position(Position { revision: revision.get(), ..tx.position() });
+        self.apply(tx, &Write::meta(SCHEDULED_COMPACT, at.to_vec()))
+    }
 }
 
 /// Checks all pages but the leaves of the `key` bucket, which are checked when the key index is built from them.

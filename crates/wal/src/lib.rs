@@ -18,6 +18,7 @@
 //! - **Recovery** has two steps. [`Recovery::begin`] only reads. It describes the bytes after the last readable
 //!   record ([`Repair`]), so that the caller can distinguish a torn write from damage. [`Recovery::finish`] saves
 //!   those bytes in a `.broken` file and cuts them off.
+//! - **Salvage**: [`survey`] reads past holes, and corrects single flipped bits.
 //!
 //! This crate has no threads and no clock, and does not interpret entries or metadata. The caller decides
 //! when to sync, snapshot and purge.
@@ -37,6 +38,7 @@ mod remainder;
 mod segment_reader;
 mod set_aside;
 pub mod snap;
+mod survey;
 mod wal;
 
 pub use check::{BadSegment, LogCheck, LogSummary, SyncedEnd};
@@ -50,4 +52,5 @@ pub use purge::purge;
 pub use read::{ReadLog, find_metadata, read, valid_snapshots};
 pub use record::SnapshotRecord;
 pub use remainder::LaterRecords;
+pub use survey::{Found, segment_paths, survey};
 pub use wal::{Options, Wal};

@@ -20,7 +20,7 @@ use crate::record::RecordKind;
 const CHUNK_BYTES: usize = 128 << 10;
 
 /// No entry has a smaller frame.
-const ENTRY_FRAME_BYTES_MIN: usize = 16;
+pub(crate) const ENTRY_FRAME_BYTES_MIN: usize = 16;
 
 /// The intact records of this log that follow a hole. A power cut leaves such records if the sectors of one unsynced
 /// write reached the disk out of order. So they do not prove that the hole was ever synced.

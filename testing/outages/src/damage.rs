@@ -13,7 +13,7 @@ use crate::member::{Member, WAIT, cluster, start_all};
 use crate::{Scenario, Site, gateway};
 
 pub const SCENARIOS: &[Scenario] = &[
-    ("branch-sector", |site| compare(site, Service::Refused, branch_sector)),
+    ("branch-sector", |site| compare(site, Service::Right, branch_sector)),
     ("freelist-sector", |site| compare(site, Service::Right, freelist_sector)),
     ("log-hole", |site| compare(site, Service::Refused, |site| log_hole(site, DatabaseFile::Current))),
     ("log-hole-old-file", |site| compare(site, Service::Refused, |site| log_hole(site, DatabaseFile::Old))),
@@ -143,7 +143,6 @@ fn branch_sector(site: &Site) -> Outcome<Service> {
     let last = elements[elements.len() - 1];
     // The last sector of the branch's keys, which holds no element.
     file.overwrite((last + file.number(last, 4)) / SECTOR.len() * SECTOR.len(), &SECTOR)?;
-    let damage = format!("page {root}: the page does not match its checksum");
     for tool in
         ["defrag --data-dir=data", "hashkv data/member/snap/db", "snapshot status data/member/snap/db"]
     {
@@ -157,8 +156,8 @@ fn branch_sector(site: &Site) -> Outcome<Service> {
     }
     member.start()?;
     let service = service(&mut member, 200)?;
-    if site.is_kelson() && service == Service::Refused {
-        expect_parts(&member.exits(&[&damage])?, &["snapshot restore"])?;
+    if site.is_kelson() {
+        member.wait_for_log("corrected damaged data")?;
     }
     Ok(service)
 }

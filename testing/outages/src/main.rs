@@ -14,6 +14,7 @@ mod lost_data;
 mod machines;
 mod member;
 mod peers;
+mod recover;
 mod remedy;
 mod space;
 mod starts;
@@ -44,6 +45,7 @@ const SCENARIOS: &[&[Scenario]] = &[
     lost_data::SCENARIOS,
     machines::SCENARIOS,
     peers::SCENARIOS,
+    recover::SCENARIOS,
     space::SCENARIOS,
     starts::SCENARIOS,
 ];
@@ -57,6 +59,7 @@ pub struct Site {
     fault_library: PathBuf,
     dir: PathBuf,
     out: Option<PathBuf>,
+    recover: recover::Settings,
 }
 
 #[derive(Parser)]
@@ -71,6 +74,8 @@ struct Options {
     /// Folder that receives the last lines of the log of each outage
     #[arg(long)]
     out: Option<PathBuf>,
+    #[command(flatten)]
+    recover: recover::Settings,
     /// The scenarios to run (default: all)
     scenarios: Vec<String>,
 }
@@ -96,6 +101,7 @@ fn main() -> Outcome {
             fault_library: fault_library.clone(),
             dir,
             out: out.clone(),
+            recover: options.recover.clone(),
         };
         !passes(*scenario, &site)
     };

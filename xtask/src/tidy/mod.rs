@@ -25,7 +25,7 @@ pub const COMMAND: Command = Command {
     run: |_| check(),
 };
 
-const CORES: [&str; 12] = [
+const CORES: [&str; 13] = [
     "raft",
     "wal",
     "bolt",
@@ -35,6 +35,7 @@ const CORES: [&str; 12] = [
     "membership",
     "apply",
     "storage",
+    "salvage",
     "k8s",
     "usage",
     "space",
@@ -42,7 +43,7 @@ const CORES: [&str; 12] = [
 
 /// A crate may depend on crates of a lower rank, and cores may depend on each other. Every shipped crate must
 /// be listed here. Crates that are not shipped may depend on all of them.
-const RANKS: [(&str, u32); 26] = [
+const RANKS: [(&str, u32); 27] = [
     ("golang", 0),
     ("proto", 0),
     ("disk", 0),
@@ -55,6 +56,7 @@ const RANKS: [(&str, u32); 26] = [
     ("membership", 1),
     ("apply", 1),
     ("storage", 1),
+    ("salvage", 1),
     ("k8s", 1),
     ("usage", 1),
     ("space", 1),

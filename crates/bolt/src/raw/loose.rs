@@ -40,7 +40,13 @@ impl RawFile {
             let elements = (0..page.count).filter_map(|index| page.leaf(index).ok());
             let records: Vec<_> = elements
                 .filter(|element| !element.is_bucket())
-                .map(|element| RawRecord { key: element.key, value: element.value, page: page.id, trust })
+                .map(|element| RawRecord {
+                    key: element.key,
+                    value: element.value,
+                    page: page.id,
+                    value_offset: Some(element.value_ref().offset),
+                    trust,
+                })
                 .collect();
             visit(LooseLeaf { id: page.id, trust, lists_buckets: records.is_empty(), records: &records });
         });

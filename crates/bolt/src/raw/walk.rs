@@ -28,6 +28,8 @@ pub struct RawRecord<'a> {
     pub value: &'a [u8],
     /// The id of the page that holds the record.
     pub page: u64,
+    /// The offset of the value from the start of that page. `None` in an inline bucket.
+    pub value_offset: Option<u64>,
     pub trust: Trust,
 }
 
@@ -145,7 +147,14 @@ impl<V: FnMut(Seen<'_>) + ?Sized> Walk<'_, '_, '_, V> {
             let read = match (place.bucket, element.is_bucket()) {
                 (None, true) => self.bucket(&element, holder, place, trust),
                 (Some(bucket), false) => {
-                    let record = RawRecord { key: element.key, value: element.value, page: holder, trust };
+                    let value_offset = (page.id != 0).then(|| element.value_ref().offset);
+                    let record = RawRecord {
+                        key: element.key,
+                        value: element.value,
+                        page: holder,
+                        value_offset,
+                        trust,
+                    };
                     (self.visit)(Seen::Record { bucket, record });
                     Ok(())
                 }

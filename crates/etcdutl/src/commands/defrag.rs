@@ -3,7 +3,9 @@
 use cobra::{Command, Exit, Flag, Invocation, Outcome};
 
 use super::{db_path, lock_wait, must_exist, path};
-use crate::defrag;
+use crate::defrag::{self, DefragError};
+use crate::hints;
+use crate::open::OpenError;
 
 pub static DEFRAG: Command = Command {
     name: "defrag",
@@ -20,9 +22,16 @@ fn run(invocation: Invocation) -> Outcome {
     let flags = &invocation.flags;
     let data_dir = path(flags.bytes("data-dir"));
     let file = db_path(&data_dir);
-    must_exist(&file)
-        .and_then(|()| defrag::defragment(&file, lock_wait(flags)).map_err(|error| error.to_string()))
-        .map_err(|reason| {
-            Exit::error(format!("Failed to defragment etcd data[{}] ({reason})", data_dir.display()))
+    let failed = |reason: String| {
+        Exit::error(format!("Failed to defragment etcd data[{}] ({reason})", data_dir.display()))
+    };
+    must_exist(&file).map_err(failed)?;
+    defrag::defragment(&file, lock_wait(flags)).map_err(|error| {
+        failed(error.to_string()).with_hint(match &error {
+            DefragError::Database(error) | DefragError::Open(OpenError::Database { error, .. }) => {
+                hints::for_damaged_member(&file, error)
+            }
+            _ => None,
         })
+    })
 }

@@ -17,6 +17,7 @@ mod defrag;
 mod hashkv;
 mod help;
 mod migrate;
+mod recover;
 mod snapshot;
 mod verify;
 mod version;
@@ -50,6 +51,7 @@ pub static ROOT: Command = Command {
         &completion::COMPLETION,
         &migrate::MIGRATE,
         &verify::VERIFY,
+        &recover::RECOVER,
         &help::HELP,
     ],
     ..Command::EMPTY

@@ -8,8 +8,8 @@ use std::path::Path;
 use bolt::{Db, Layout, Options, ReadTx};
 use disk::{Disk, OpenMode};
 use membership::{Cluster, ClusterId, Member, MemberChange};
-use mvcc::{Record, Revision, RevisionPair, compact_revision_to_bytes};
-use storage::{Applied, Bucket, Buckets, CONSISTENT_INDEX, SCHEDULED_COMPACT, TERM, Write, snapshot};
+use mvcc::{Record, Revision};
+use storage::{Applied, Bucket, Buckets, CONSISTENT_INDEX, TERM, Write, snapshot};
 
 use super::{Contents, Restore, RestoreError, RevisionBump};
 use crate::log::{self, Level, Value};
@@ -52,13 +52,7 @@ pub(super) fn rewrite_for_cluster(
     }
     let buckets = Buckets::open(&mut tx)?;
     if let Some(bump) = restore.bump {
-        let bumped = bumped(latest, bump)?;
-        // Compat: an empty record holds the new revision. It decodes to the empty key, which no request can
-        // address.
-        let record = RevisionPair::new(bumped, 0).to_bytes();
-        tx.put(buckets.id(Bucket::Key), &record, b"")?;
-        buckets
-            .apply(&mut tx, &Write::meta(SCHEDULED_COMPACT, compact_revision_to_bytes(bumped).to_vec()))?;
+        buckets.raise_revision(&mut tx, bumped(latest, bump)?)?;
     }
     let mut cluster = Cluster::default();
     for member in members {

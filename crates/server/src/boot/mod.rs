@@ -32,6 +32,7 @@ mod refill;
 mod remains;
 mod repair;
 mod restart;
+mod salvage;
 #[cfg(test)]
 mod scrubber_tests;
 mod unreadable_page;
@@ -196,6 +197,7 @@ pub fn boot(config: &Config, environment: &Environment, runtime: &Handle) -> Res
         db_path: snap_dir.join("db"),
         snap_dir,
     };
+    dir.refuse_interrupted_recovery()?;
     dir.prepare()?;
     dir.start_or_repair()
 }

@@ -57,7 +57,13 @@ impl Dir<'_> {
             }
             Err(error) => return Err(io(format!("read {}", path.display()))(error)),
         }
-        let started = self.start();
+        let mut started = self.start();
+        if self.config.auto_repair
+            && started.as_ref().is_err_and(|error| self.has_damage(error))
+            && self.salvage()?
+        {
+            started = self.start();
+        }
         match started {
             Err(error) if self.has_damage(&error) => self.repair(error, self.remains()),
             other => other,

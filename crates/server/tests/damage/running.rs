@@ -136,8 +136,14 @@ fn a_file_without_checksums_gets_them_at_a_start_with_room() {
     runtime().block_on(async {
         let disk = filled().await;
         let open = |checksums| {
-            let file = disk.open(Path::new(DB), OpenMode::ReadWrite).unwrap();
-            bolt::Db::open(file, bolt::Options { checksums, ..bolt::Options::default() }).unwrap()
+            // A task of the stopped member may still hold the file.
+            loop {
+                let file = disk.open(Path::new(DB), OpenMode::ReadWrite).unwrap();
+                match bolt::Db::open(file, bolt::Options { checksums, ..bolt::Options::default() }) {
+                    Err(bolt::Error::Locked) => std::thread::yield_now(),
+                    opened => return opened.unwrap(),
+                }
+            }
         };
         let db = open(false);
         let key = storage::pairs(&db.begin_read(), storage::Bucket::Key).unwrap()[0].0.to_vec();

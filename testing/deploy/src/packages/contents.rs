@@ -53,7 +53,7 @@ pub fn check(release: &Path) -> Outcome {
     }
     files.check_manual("etcd", &["--help", "grpc-proxy start --help"])?;
     files.check_manual("etcdctl", &["options", "get --help", "endpoint hashkv --help"])?;
-    files.check_manual("etcdutl", &["--help", "snapshot restore --help"])?;
+    files.check_manual("etcdutl", &["--help", "snapshot restore --help", "recover --help"])?;
     files.check_completions()?;
     files.check_libraries()
 }

@@ -1,0 +1,124 @@
+//! Finds out which member a directory belongs to, and makes that member the only voter.
+
+use disk::Disk;
+use membership::{Attributes, Cluster, ClusterId, Member, MemberChange, MemberId};
+use raft::EntryId;
+use storage::{Bucket, v2_store};
+
+use crate::error::{Error, Result};
+use crate::image::{Image, Tables};
+use crate::log::Log;
+use crate::plan::{Options, Others};
+
+/// The peer URL of a member whose record is lost. Source: etcd's `--force-new-cluster`.
+const DEFAULT_PEER_URL: &str = "http://localhost:2380";
+
+pub(crate) fn cluster_of(tables: &Tables) -> Result<Cluster> {
+    let kinds =
+        [membership::Bucket::Members, membership::Bucket::MembersRemoved, membership::Bucket::Cluster];
+    let pairs = kinds.map(|kind| tables.pairs(kind.into()).map(move |(key, value)| (kind, key, value)));
+    Cluster::restore(pairs.into_iter().flatten()).map_err(|error| Error::Unloadable(error.to_string()))
+}
+
+/// Replaces a damaged list of members by the one in the newest readable `.snap` file.
+pub(crate) fn restore_list(disk: &dyn Disk, options: &Options, log: &Log, image: &mut Image) {
+    let members = log.snapshots.iter().rev().find_map(|record| {
+        let id = EntryId::new(record.term, record.index);
+        // A later change that the image has applied would be missing.
+        let changes = log.after(record.index).iter().filter(|entry| entry.kind != raft::EntryKind::Normal);
+        let is_current = changes.take_while(|entry| entry.index <= image.applied().index).count() == 0;
+        let tree = storage::read_v2_store(disk, &options.paths.snap_dir(), id).ok().filter(|_| is_current)?;
+        v2_store::members(&tree).ok().filter(|members| !members.is_empty())
+    });
+    let Some(members) = members else { return };
+    image.tables.0.remove(&Bucket::Members);
+    let mut cluster = Cluster::default();
+    for write in members.into_iter().flat_map(|member| cluster.apply(MemberChange::Add(member))) {
+        image.tables.apply(write.into());
+    }
+    image.broken.remove(&Bucket::Members);
+}
+
+/// The recovered member and its cluster.
+pub(crate) struct Identity {
+    pub member_id: MemberId,
+    pub cluster_id: ClusterId,
+    pub cluster: Cluster,
+}
+
+impl Identity {
+    /// Makes this member the only voter in the tables of `image`. Adds what the operator must know to `notes`.
+    pub fn settle(
+        options: &Options,
+        log: &Log,
+        image: &mut Image,
+        notes: &mut Vec<String>,
+    ) -> Result<Identity> {
+        let mut cluster = cluster_of(&image.tables)?;
+        let (member_id, cluster_id) = match &log.ids {
+            Some(ids) => (MemberId(ids.node_id), ClusterId(ids.cluster_id)),
+            None => {
+                let ids = ids_without_log(&cluster, options)?;
+                notes.push(format!(
+                    "only the log held the cluster's id; the new one, {}, is the same if the members never changed",
+                    ids.1
+                ));
+                ids
+            }
+        };
+        let others: Vec<Member> =
+            cluster.members().filter(|member| member.id != member_id).cloned().collect();
+        let voters: Vec<String> = others.iter().filter(|other| !other.is_learner).map(describe).collect();
+        let me = cluster.member(member_id).cloned();
+        let is_lone = voters.is_empty() && me.is_some() && !image.broken.contains(&Bucket::Members);
+        if !is_lone && options.others == Others::Refuse {
+            return Err(Error::OtherVoters(voters));
+        }
+        let mut changes = Vec::new();
+        match me {
+            Some(me) => changes.extend(me.is_learner.then_some(MemberChange::Promote(member_id))),
+            None => {
+                notes.push(format!(
+                    "the member's peer URL is lost: set it with etcdctl member update {member_id}"
+                ));
+                let (peer_urls, attributes) = (vec![DEFAULT_PEER_URL.to_owned()], Attributes::default());
+                changes.push(MemberChange::Add(Member {
+                    id: member_id,
+                    peer_urls,
+                    is_learner: false,
+                    attributes,
+                }));
+            }
+        }
+        if options.others == Others::Remove && !others.is_empty() {
+            let names: Vec<String> = others.iter().map(describe).collect();
+            notes.push(format!("all other members are removed: {}", names.join(", ")));
+            changes.extend(others.iter().map(|other| MemberChange::Remove(other.id)));
+        }
+        for write in changes.into_iter().flat_map(|change| cluster.apply(change)) {
+            image.tables.apply(write.into());
+        }
+        // The member may have been removed itself.
+        let key = member_id.to_string().into();
+        image.tables.apply(storage::Write { bucket: Bucket::MembersRemoved, key, value: None });
+        Ok(Identity { member_id, cluster_id, cluster: cluster_of(&image.tables)? })
+    }
+}
+
+fn ids_without_log(cluster: &Cluster, options: &Options) -> Result<(MemberId, ClusterId)> {
+    let mut candidates = cluster.members().filter(|member| match &options.name {
+        Some(name) => member.attributes.name == *name,
+        None => !member.is_learner,
+    });
+    match (candidates.next(), candidates.next()) {
+        (Some(me), None) => Ok((me.id, cluster.id_at_bootstrap())),
+        _ => Err(Error::UnknownMember(cluster.members().map(describe).collect())),
+    }
+}
+
+fn describe(member: &Member) -> String {
+    match member.is_started() {
+        true => format!("{} ({})", member.attributes.name.escape_debug(), member.id),
+        false => member.id.to_string(),
+    }
+}
