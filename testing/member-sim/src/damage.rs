@@ -15,7 +15,7 @@ const SECTOR: usize = SECTOR_BYTES as usize;
 /// The unit in which a disk drops writes.
 const BLOCK: usize = 4096;
 /// A dropped write is one of this many latest disk operations.
-const DROPPED_OPS_MAX: usize = 200;
+const DROPPED_OPS_MAX: usize = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {

@@ -19,6 +19,8 @@ use crate::network::Wires;
 pub const LOG: wal::Options = wal::Options { segment_bytes: 16 << 10, zero_ahead_bytes: 512 };
 const SNAPSHOT_COUNT: u64 = 100;
 const CATCHUP_ENTRIES: u64 = 50;
+/// Short enough that the scrubber often finds damage before a start does.
+const SCRUB_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A member's configuration, disk and injected faults, whether or not it is running.
 pub struct Slot {
@@ -60,6 +62,7 @@ impl Slot {
         config.snapshot_catchup_entries = CATCHUP_ENTRIES;
         config.quota_backend_bytes = quota_bytes.unwrap_or_default();
         config.max_wals = 2;
+        config.scrub_interval = Some(SCRUB_INTERVAL);
         let disk = MemDisk::new();
         disk.start_recording();
         let mut slot = Slot {

@@ -39,6 +39,15 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: history("world::repair_tests::a_refilling_founder_does_not_elect_itself"),
     },
     Mutant {
+        name: "a silence has no time-out",
+        file: "server/src/tasks/repair/mod.rs",
+        from: "const SILENCE_TIMEOUTS: u32 = 5;",
+        to: "const SILENCE_TIMEOUTS: u32 = 5_000_000;",
+        check: history(
+            "world::repair_tests::a_silent_member_with_an_intact_log_votes_again_if_its_inquiry_fails",
+        ),
+    },
+    Mutant {
         name: "a restored member is repaired",
         file: "server/src/stages/raft/repair.rs",
         from: "Origin::Reset if was_sole_voter || !is_continued => Loss::Unclear,",

@@ -36,6 +36,9 @@ const INTERRUPTED: u64 = 550;
 /// The same for a harmed member's other starts, which are far more frequent.
 const OTHER_STARTS_INTERRUPTED: u64 = 120;
 
+/// Attempts to find a place for one kind of damage.
+const DRAWS_MAX: usize = 4;
+
 /// The supervisor's pause before it starts a harmed member again.
 const RESTART_DELAY: Duration = Duration::from_millis(200);
 /// A running member is restarted at most this long after damage, because only a start reads all files.
@@ -80,7 +83,7 @@ impl Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Event {
     Harmed(Cause),
-    /// The damage was left out, because it would have looked like a torn write.
+    /// The file had no content for this damage, or the damage would have looked like a torn write.
     Excluded,
     CrashedAt(Step),
     /// The other members have refilled the member.
@@ -122,7 +125,7 @@ pub struct Harm {
     /// Whether the member has founded a cluster by mistake, or is about to.
     is_astray: bool,
     /// When to start the member if it is down, or to restart it if its files are unread.
-    start_at: Duration,
+    pub start_at: Duration,
     /// The number of disk operations before the tasks last ran.
     ops_before_tasks: usize,
     /// Why the last start failed.
@@ -143,7 +146,7 @@ impl World {
             let victims: Vec<usize> = (0..self.slots.len()).filter(|&at| self.may_harm(at)).collect();
             match self.rng.choose(&victims) {
                 Some(&at) if self.rng.chance(150) => self.empty(at, Cause::Emptied),
-                Some(&at) => _ = (0..3).any(|_| self.damage_file(at)),
+                Some(&at) => self.damage_file(at),
                 None => {}
             }
         }
@@ -190,8 +193,8 @@ impl World {
         self.note_harm(at, if is_first { Cause::EmptiedFirstMember } else { cause });
     }
 
-    /// Damages a file of a running or stopped member. Returns `false` if the damage that was drawn is not possible.
-    fn damage_file(&mut self, at: usize) -> bool {
+    /// Damages a file of a running or stopped member. Does nothing if no draw gives damage that is possible.
+    fn damage_file(&mut self, at: usize) {
         let (target, kind) = (self.rng.pick(&[Target::Database, Target::Log]), self.rng.pick(&Kind::ALL));
         let slot = &mut self.slots[at];
         let older =
@@ -199,16 +202,17 @@ impl World {
         if slot.disk_fails || (target, kind) == (Target::Database, Kind::Truncation) || self.rng.chance(400) {
             slot.crash(&self.wires, &mut self.rng);
         }
-        let Some(damage) = Damage::draw(kind, target, slot, &older, &mut self.rng) else { return false };
-        if target == Target::Log && damage.passes_for_torn_write(slot) {
-            self.count(Event::Excluded);
-            return false;
-        }
+        let mut draws =
+            (0..DRAWS_MAX).filter_map(|_| Damage::draw(kind, target, slot, &older, &mut self.rng));
+        let Some(damage) =
+            draws.find(|damage| target == Target::Database || !damage.passes_for_torn_write(slot))
+        else {
+            return self.count(Event::Excluded);
+        };
         damage.apply(&slot.disk);
         slot.process.iter().for_each(Process::expire_page_checks);
         let cause = if slot.process.is_some() { Cause::Running } else { Cause::Stopped };
         self.note_harm(at, cause(target, kind));
-        true
     }
 
     pub(super) fn note_harm(&mut self, at: usize, cause: Cause) {

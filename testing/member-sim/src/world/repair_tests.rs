@@ -13,7 +13,7 @@ use server::{ClusterState, FailureKind, Stage, StopReason};
 use super::World;
 use super::repair::{Cause, Event, Step};
 use super::script::Script;
-use crate::damage::{self, Damage};
+use crate::damage::{self, Damage, Kind, Target};
 use crate::history::{Call, Outcome};
 use crate::member::{LOG, Slot};
 use crate::{check, client};
@@ -216,6 +216,43 @@ async fn a_refilling_founder_does_not_elect_itself() {
     script.expect_no_election_of(A).await;
     assert!(script.is_refilling(A));
     script.finish(1).await;
+}
+
+/// Two of three running members find a bad page at once. One falls silent, and then lacks the other's vote.
+#[tokio::test(start_paused = true)]
+async fn a_silent_member_with_an_intact_log_votes_again_if_its_inquiry_fails() {
+    let mut script = Script::of(3).await;
+    // Later writes need no page of the first value.
+    let put = Call::Put { key: "old".into(), value: vec![b'#'; 6_000].into(), lease: 0 };
+    assert!(matches!(script.call(A, put).await, Outcome::Written { .. }));
+    for number in 0..6 {
+        assert!(script.writes(A, vec![number; 6_000]).await);
+    }
+    script.wait(1).await;
+    script.0.wires.hold(|message| message.kind == MessageType::ReadIndex);
+    for at in [B, X] {
+        let (slot, path) = (&script.0.slots[at], damage::database(&script.0.slots[at].config));
+        let content = slot.disk.read(&path).unwrap();
+        for (number, _) in content.chunks(512).enumerate().filter(|(_, sector)| *sector == [b'#'; 512]) {
+            Damage::Overwrite { path: path.clone(), offset: number * 512, bytes: vec![0; 512] }
+                .apply(&slot.disk);
+        }
+        slot.process.as_ref().unwrap().expire_page_checks();
+        script.0.note_harm(at, Cause::Running(Target::Database, Kind::ZeroedSector));
+        script.0.harmed.get_mut(&at).unwrap().start_at = Duration::MAX;
+    }
+    for at in [B, X] {
+        let read = script.call(at, Call::Get { key: "old".into(), linearizable: false }).await;
+        assert!(!matches!(read, Outcome::Got { .. }));
+    }
+    script.until(|script| script.0.wires.carries(MessageType::ReadIndex)).await;
+    let (silent, other) = if script.0.is_repairing(B) { (B, X) } else { (X, B) };
+    assert!(!script.0.is_repairing(other));
+    script.connect(&[&[A, silent]]);
+    script.until(|script| !script.0.is_repairing(silent)).await;
+    script.until(|script| script.leads(A)).await;
+    assert!(script.writes(A, "with the damaged member's vote").await);
+    script.finish(2).await;
 }
 
 /// An operator restores a snapshot on X, while the other members still run with the same ids.
