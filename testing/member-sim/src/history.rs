@@ -1,6 +1,7 @@
 //! The record of a run: every applied revision, and every client call with its outcome.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 use prost::Message;
@@ -56,12 +57,20 @@ impl History {
                     ));
                 }
                 None => {
-                    self.seen_at.insert(revision, now);
+                    self.seen_at.entry(revision).or_insert(now);
                     self.revisions.insert(revision, changes);
                 }
             }
         }
         Ok(())
+    }
+
+    /// Notes that a member has applied `revision`. Its watcher may have ended at a damaged page before it got there.
+    pub fn note_applied(&mut self, revision: i64, now: u64) {
+        for unseen in (2..=revision).rev() {
+            let Entry::Vacant(entry) = self.seen_at.entry(unseen) else { return };
+            entry.insert(now);
+        }
     }
 
     /// Checks `prev_kv` against the history. It may be absent, because compaction can remove it.

@@ -313,9 +313,10 @@ impl World {
 
     /// Checks that a member's events and revision match those of other members at the same applied index.
     fn compare_applied(&mut self, at: usize) -> Result<(), String> {
-        self.observe(at)?;
         let Some(server) = self.server(at).filter(|_| !self.is_astray(at)) else { return Ok(()) };
         let (index, revision) = (server.raft().applied().0, server.view().revision().to_wire());
+        self.history.note_applied(revision, nanos(&self.clock));
+        self.observe(at)?;
         let known = *self.applied.entry(index).or_insert(revision);
         if known == revision {
             return Ok(());
