@@ -2,10 +2,11 @@
 
 use disk::Disk;
 use membership::{Attributes, Cluster, ClusterId, Member, MemberChange, MemberId};
-use raft::EntryId;
+use raft::{EntryId, Index, Term};
 use storage::{Bucket, v2_store};
 
 use crate::error::{Error, Result};
+use crate::files;
 use crate::image::{Image, Tables};
 use crate::log::Log;
 use crate::plan::{Options, Others};
@@ -22,10 +23,13 @@ pub(crate) fn cluster_of(tables: &Tables) -> Result<Cluster> {
 
 /// Replaces a damaged list of members by the one in the newest readable `.snap` file.
 pub(crate) fn restore_list(disk: &dyn Disk, options: &Options, log: &Log, image: &mut Image) {
-    let members = log.snapshots.iter().rev().find_map(|record| {
-        let id = EntryId::new(record.term, record.index);
+    let names = files::names(disk, &options.paths.snap_dir()).unwrap_or_default();
+    let members = names.iter().rev().find_map(|name| {
+        let (term, index) = name.to_str()?.strip_suffix(".snap")?.split_once('-')?;
+        let [term, index] = [term, index].map(|digits| u64::from_str_radix(digits, 16).ok());
+        let id = EntryId::new(Term(term?), Index(index.filter(|index| *index < u64::MAX)?));
         // A later change that the image has applied would be missing.
-        let changes = log.after(record.index).iter().filter(|entry| entry.kind != raft::EntryKind::Normal);
+        let changes = log.after(id.index).iter().filter(|entry| entry.kind != raft::EntryKind::Normal);
         let is_current = changes.take_while(|entry| entry.index <= image.applied().index).count() == 0;
         let tree = storage::read_v2_store(disk, &options.paths.snap_dir(), id).ok().filter(|_| is_current)?;
         v2_store::members(&tree).ok().filter(|members| !members.is_empty())

@@ -8,7 +8,6 @@ mod history;
 mod verdict;
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
@@ -18,6 +17,7 @@ use support::process;
 use support::random::Rng;
 
 use crate::{Scenario, Site};
+use faults::{Kind, Target};
 use history::{LogKind, Source};
 
 pub const SCENARIOS: &[Scenario] = &[("recover", recover)];
@@ -45,6 +45,7 @@ fn recover(site: &Site) -> Outcome {
         writers.flat_map(|pair| [(pair, LogKind::Purged), (pair, LogKind::Complete)]).collect();
     let mut sources = BTreeMap::new();
     let mut figures: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut failures = Vec::new();
     for seed in settings.seed..settings.seed + settings.directories {
         let mut rng = Rng::new(seed);
         // A purged log is the harder case, so it is drawn three times as often.
@@ -58,9 +59,14 @@ fn recover(site: &Site) -> Outcome {
         };
         let starter = if rng.one_in(2) { &site.programs } else { etcd };
         let label = format!("seed {seed}, written by {}, {log:?} log", writer.etcd.display());
-        *figures.entry(try_copy(site, source, starter, &mut rng).during(label)?).or_default() += 1;
+        match try_copy(site, source, starter, &mut rng).during(label) {
+            Ok(kind) => *figures.entry(kind).or_default() += 1,
+            Err(failure) => failures.push(failure.0),
+        }
+        source.member.wipe()?;
     }
     println!("       {}: {figures:?}", site.name);
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
     Ok(())
 }
 
@@ -72,7 +78,15 @@ fn try_copy(site: &Site, source: &mut Source, starter: &Programs, rng: &mut Rng)
     let member = &mut source.member;
     let mut command = member.command_of(&site.programs.etcdutl);
     command.args(["recover", "--yes", "-w", "json", "--data-dir"]).arg(&member.data_dir);
-    let printed = process::output(&mut command).during(format!("{faults:?}"))?;
+    let has_lost =
+        |target| faults.iter().any(|it| it.0 == target && matches!(it.1, Kind::Missing | Kind::Truncated));
+    let printed = match process::output(&mut command) {
+        // With both files gone or cut off, no source may be left.
+        Err(error) if has_lost(Target::Database) && has_lost(Target::Log) && error.0.contains("backup") => {
+            return Ok("refused, because only a backup can help");
+        }
+        printed => printed.during(format!("{faults:?}"))?,
+    };
     let context = format!("{faults:?}, started by {}, {printed}", starter.etcd.display());
     let printed: Value = serde_json::from_str(&printed)?;
 
@@ -85,7 +99,5 @@ fn try_copy(site: &Site, source: &mut Source, starter: &Programs, rng: &mut Rng)
     member.kill();
     let ids = |header: &Value| [header["member_id"].clone(), header["cluster_id"].clone()];
     ensure!(ids(&served["header"]) == ids(&source.header), "the ids have changed: {context}");
-    let kind = verdict::judge(source, &faults, &printed, &served).during(context)?;
-    fs::remove_dir_all(&source.member.data_dir)?;
-    Ok(kind)
+    verdict::judge(source, &faults, &printed, &served).during(context)
 }
