@@ -224,6 +224,12 @@ pub fn for_failure(failure: &Failure, config: &Config, id: MemberId) -> Advice {
                 files = config.machine().files
             ),
         ),
+        FailureKind::Damage if config.force_new_cluster => (
+            "the database file is damaged",
+            "remove --force-new-cluster, which would remove all other members, and start again: the start finds the damage, \
+             and repairs it or names the next step"
+                .to_owned(),
+        ),
         FailureKind::Damage => (
             "the database file is damaged",
             "check the disk and the memory (dmesg), and start again: the start finds the damage, and repairs it or names \

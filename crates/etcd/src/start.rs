@@ -267,7 +267,9 @@ fn on_stop(server: &Server, reason: Option<StopReason>) -> End {
     match reason {
         Some(StopReason::Restart) => restart::now(),
         Some(StopReason::Failed(failure)) => {
-            if failure.kind == FailureKind::Damage && server.config().auto_repair {
+            // The new start would get the same flags, and a forced one would remove the members that have joined since.
+            let config = server.config();
+            if failure.kind == FailureKind::Damage && config.auto_repair && !config.force_new_cluster {
                 restart::for_damage();
             }
             let advice = advice::for_failure(&failure, server.config(), server.member_id());

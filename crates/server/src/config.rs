@@ -144,6 +144,12 @@ impl Config {
         (!is_replaced).then_some((answer, started))
     }
 
+    /// Returns whether the peers that gave these `answers` expect a new member at this member's URLs.
+    pub(crate) fn is_expected_as_new(&self, answers: &[RemoteCluster]) -> bool {
+        self.find_remembered(answers).is_none()
+            && answers.iter().any(|answer| self.find_own(&answer.members).is_some())
+    }
+
     /// Returns etcd's defaults for a single-member cluster.
     pub fn single(name: &str, data_dir: PathBuf) -> Config {
         let peer_url = "http://localhost:2380".to_owned();

@@ -15,7 +15,7 @@ impl Dir<'_> {
         let lock = self.lock_db()?;
         loop {
             marker.step = match marker.step {
-                Step::Clearing(answer) if marker.holds_data => self.clear().map(|()| Step::Moving(answer))?,
+                Step::Clearing(answer) if self.has_files()? => self.clear().map(|()| Step::Moving(answer))?,
                 Step::Clearing(answer) => Step::Creating(answer),
                 Step::Moving(answer) => self.set_aside().map(|()| Step::Creating(answer))?,
                 Step::Creating(answer) => {
@@ -39,6 +39,15 @@ impl Dir<'_> {
         Ok(self.under_repair(booted, Standing::Abstaining, Resumed { marker, _lock: None }))
     }
 
+    /// Returns whether there is anything to set aside. Files may have appeared in a directory that was empty.
+    fn has_files(&self) -> Result<bool> {
+        Ok(self.db_bytes() > 0 || !self.log_files()?.is_empty())
+    }
+
+    fn db_bytes(&self) -> u64 {
+        self.disk.open(&self.db_path, OpenMode::ReadOnly).and_then(|file| file.len()).unwrap_or(0)
+    }
+
     /// Deletes the files that an earlier repair has set aside.
     fn clear(&self) -> Result<()> {
         for dir in [self.config.damaged_dir(), self.wal_dir.join(wal::DAMAGED_DIR)] {
@@ -53,8 +62,7 @@ impl Dir<'_> {
 
     fn set_aside(&self) -> Result<()> {
         let damaged = self.config.damaged_dir();
-        let db_bytes =
-            self.disk.open(&self.db_path, OpenMode::ReadOnly).and_then(|file| file.len()).unwrap_or(0);
+        let db_bytes = self.db_bytes();
         let needed_bytes = db_bytes + 2 * self.log.segment_bytes;
         if self.disk.capacity(&self.snap_dir).is_some_and(|disk| disk.writable_bytes() < needed_bytes) {
             tracing::warn!(path = %self.db_path.display(), "deleting the damaged database file: the refill needs its space");

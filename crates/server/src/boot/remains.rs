@@ -1,7 +1,7 @@
 //! Reads what a damaged data directory still tells about its member. Nothing here writes, and no error is final.
 
 use apply::{Command, Request};
-use bolt::Db;
+use bolt::{Db, ReadTx};
 use disk::OpenMode;
 use membership::{Cluster, ClusterId, Member, MemberChange, MemberId};
 use prost::Message;
@@ -40,10 +40,8 @@ impl Dir<'_> {
         if let Some(db) = self.open_db_to_read() {
             let tx = db.begin_read();
             let applied = storage::applied(&tx).unwrap_or_default();
-            let keys = tx.bucket(Bucket::Key.name()).ok().flatten();
-            let has_keys = keys.is_some_and(|keys| !matches!(keys.cursor().first(), Ok(None)));
             // In a log that was not restored, this term holds no client's write.
-            remains.is_restored = applied.term == RESTORED && has_keys;
+            remains.is_restored = applied.term == RESTORED && has_keys(&tx);
             remains.commit = applied.index;
             let cluster = restore::cluster(&tx, &self.db_path).ok();
             listed =
@@ -53,7 +51,7 @@ impl Dir<'_> {
         let (mut cluster, listed_at) =
             listed.or_else(|| self.members_of_newest_snap_file()).unwrap_or_default();
         if let Some(log) = self.read_log() {
-            remains.is_restored |= log.hard_state.term == RESTORED && log.snapshot.index > Index::ZERO;
+            remains.is_restored |= is_restored(&log);
             let last = log.entries.last().map_or(log.snapshot.index, |entry| entry.index);
             remains.is_log_intact = last >= remains.commit && !log.hard_state.is_empty();
             remains.commit = remains.commit.max(log.hard_state.commit);
@@ -75,8 +73,17 @@ impl Dir<'_> {
         self.open_db_to_read().is_some_and(|db| restore::is_too_new(&db.begin_read(), &self.db_path))
     }
 
-    /// Returns `false` only if the log is absent, or is complete and holds nothing but the members' own announcements.
+    /// Returns whether the log is that of a restore which no leader has continued.
+    pub(super) fn has_restored_log(&self) -> bool {
+        self.read_log().is_some_and(|log| is_restored(&log))
+    }
+
+    /// Returns `false` only if the database file has no keys, and the log is absent, or is complete and holds nothing but
+    /// the members' own announcements.
     pub(super) fn may_hold_client_writes(&self) -> bool {
+        if self.open_db_to_read().is_some_and(|db| has_keys(&db.begin_read())) {
+            return true;
+        }
         if matches!(wal::probe(self.disk.as_ref(), &self.wal_dir), Ok(Presence::Absent)) {
             return false;
         }
@@ -123,4 +130,13 @@ impl Dir<'_> {
             Some((cluster, id.index))
         })
     }
+}
+
+fn has_keys(tx: &ReadTx) -> bool {
+    let keys = tx.bucket(Bucket::Key.name()).ok().flatten();
+    keys.is_some_and(|keys| !matches!(keys.cursor().first(), Ok(None)))
+}
+
+fn is_restored(log: &ReadLog) -> bool {
+    log.hard_state.term == RESTORED && log.snapshot.index > Index::ZERO
 }

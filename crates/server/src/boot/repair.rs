@@ -10,6 +10,7 @@ use disk::{File, LockKind, MemDisk, OpenMode};
 use membership::{ClusterId, Member, MemberId};
 use raft::{HardState, Index, Standing};
 use rustix::io::Errno;
+use wal::Presence;
 
 use super::database::FileAge;
 use super::new_cluster::ASK_LIMIT;
@@ -48,12 +49,19 @@ impl Dir<'_> {
     pub(super) fn start_or_repair(&self) -> Result<Booted> {
         let path = self.config.repair_marker();
         match Marker::read(self.disk.as_ref(), self.config) {
+            Ok(Some(marker)) if self.is_obsolete(&marker) => {
+                tracing::warn!(
+                    error = marker.evidence,
+                    "ending a repair: this member has been restored or replaced"
+                );
+                self.remove_marker()?;
+            }
             Ok(Some(marker)) => return self.resume(marker),
             Ok(None) if self.exists(&path)? => self.remove_marker()?,
             Ok(None) => {}
             Err(error) if error.kind() == ErrorKind::InvalidData => {
                 let error = BootError::Data(format!("the marker {} of a repair is damaged", path.display()));
-                return self.repair(error, Remains { is_log_intact: false, ..self.remains() });
+                return self.repair(error, Remains { is_log_intact: false, ..self.remains() }, false);
             }
             Err(error) => return Err(io(format!("read {}", path.display()))(error)),
         }
@@ -65,9 +73,33 @@ impl Dir<'_> {
             started = self.start();
         }
         match started {
-            Err(error) if self.has_damage(&error) => self.repair(error, self.remains()),
+            Err(error) if self.has_damage(&error) => self.repair(error, self.remains(), true),
             other => other,
         }
+    }
+
+    /// Returns whether the operator has restored a snapshot here, or the peers expect a new member in the empty directory.
+    fn is_obsolete(&self, marker: &Marker) -> bool {
+        if self.has_restored_log() {
+            return true;
+        }
+        let others = marker.members.iter().filter(|member| member.id != marker.member_id);
+        let urls: Vec<&String> = others.flat_map(|member| &member.peer_urls).collect();
+        marker.step == Step::Silent
+            && !marker.holds_data
+            && !self.has_log()
+            && self.config.is_expected_as_new(&self.ask_each(&urls))
+    }
+
+    fn has_log(&self) -> bool {
+        !matches!(wal::probe(self.disk.as_ref(), &self.wal_dir), Ok(Presence::Absent))
+    }
+
+    /// Starts the member from its own files, if they have come back whole, as when a copy or a mount was late.
+    fn restart_if_whole(&self, marker: &Marker) -> Option<Booted> {
+        let booted = (marker.is_from_start && self.has_log()).then(|| self.restart())?.ok()?;
+        let is_same = (booted.member_id, booted.cluster_id) == (marker.member_id, marker.cluster_id);
+        (is_same && booted.hard_state.commit >= marker.commit.max(Index(1))).then_some(booted)
     }
 
     fn has_damage(&self, error: &BootError) -> bool {
@@ -75,7 +107,7 @@ impl Dir<'_> {
     }
 
     /// Starts a hollow member in place of one whose start has failed with `error`, or fails with the obstacle.
-    fn repair(&self, error: BootError, remains: Remains) -> Result<Booted> {
+    fn repair(&self, error: BootError, remains: Remains, is_from_start: bool) -> Result<Booted> {
         let Some((member_id, cluster_id, members)) = self.identify(&remains) else { return Err(error) };
         let obstacle = match Obstacle::find(self.config, member_id, &members) {
             _ if remains.is_restored => Some(Obstacle::Restored),
@@ -90,8 +122,16 @@ impl Dir<'_> {
             return Err(BootError::NoPeerAnswers(Box::new(error)));
         };
         let (evidence, commit) = (error.to_string(), remains.commit);
-        let marker =
-            Marker { member_id, cluster_id, members, evidence, holds_data: true, commit, step: Step::Silent };
+        let marker = Marker {
+            member_id,
+            cluster_id,
+            members,
+            evidence,
+            holds_data: true,
+            is_from_start,
+            commit,
+            step: Step::Silent,
+        };
         let lock = self.lock_db()?;
         // A member that may have forgotten votes or entries must not be started by another program.
         if !remains.is_log_intact || matches!(error, BootError::Wal(_)) {
@@ -151,6 +191,7 @@ impl Dir<'_> {
             members: answer.members.clone(),
             evidence: format!("{} is empty, but this member has run before", self.config.data_dir.display()),
             holds_data: false,
+            is_from_start: true,
             commit: Index::ZERO,
             step: Step::Silent,
         };
@@ -182,13 +223,25 @@ impl Dir<'_> {
             return Ok(booted);
         }
         if marker.step == Step::Silent {
+            if let Some(booted) = self.restart_if_whole(&marker) {
+                tracing::warn!(
+                    error = marker.evidence,
+                    "ending a repair: this member's files are whole again"
+                );
+                return self.remove_marker().map(|()| booted);
+            }
             return self.resume_silence(marker);
         }
         match self.start_refill(marker.clone()) {
             // The member has acknowledged entries of the refill, so it needs a new inquiry.
             Err(error) if self.has_damage(&error) => {
-                let marker =
-                    Marker { evidence: error.to_string(), holds_data: true, step: Step::Silent, ..marker };
+                let marker = Marker {
+                    evidence: error.to_string(),
+                    holds_data: true,
+                    is_from_start: false,
+                    step: Step::Silent,
+                    ..marker
+                };
                 self.save_marker(&marker)?;
                 self.resume_silence(marker)
             }
@@ -198,16 +251,24 @@ impl Dir<'_> {
 
     fn resume_silence(&self, marker: Marker) -> Result<Booted> {
         let member_id = marker.member_id;
+        let is_restored = self.remains().is_restored;
+        let was_founded_by_mistake = !marker.holds_data && !marker.is_from_start;
+        let is_mistake_kept = was_founded_by_mistake && self.may_hold_client_writes();
+        // The files cannot be read under this lock, but they must not be changed without it.
         let lock = self.lock_db()?;
-        if !marker.holds_data && self.may_hold_client_writes() {
+        if is_mistake_kept {
             return Err(self.keep_mistaken_cluster(marker));
         }
-        let off = (!self.config.auto_repair).then_some(Obstacle::Off);
-        if let Some(obstacle) = off.or_else(|| self.is_recurring().then_some(Obstacle::Recurring)) {
+        let obstacles = [
+            (is_restored, Obstacle::Restored),
+            (!self.config.auto_repair, Obstacle::Off),
+            (self.is_recurring(), Obstacle::Recurring),
+        ];
+        if let Some((_, obstacle)) = obstacles.into_iter().find(|(holds, _)| *holds) {
             let error = Box::new(BootError::Data(marker.evidence));
             return Err(BootError::Unrepaired { error, member_id, obstacle });
         }
-        if marker.holds_data {
+        if !was_founded_by_mistake {
             return self.start_hollow(marker, lock);
         }
         self.delete_files()?;

@@ -59,7 +59,7 @@ impl Server {
         let peer_urls = checked_urls(peer_urls)?;
         self.require_admin()?;
         if self.shared.local.config.strict_reconfig_check {
-            self.may_add(join_as)?;
+            self.may_add(join_as, &self.repairing_peers().await)?;
         }
         let id = MemberId::at_run_time(&peer_urls, self.shared.local.clock.unix_time().as_secs());
         let is_learner = join_as == JoinAs::Learner;
@@ -73,7 +73,7 @@ impl Server {
         Ok((member, members))
     }
 
-    fn may_add(&self, join_as: JoinAs) -> Result<(), Error> {
+    fn may_add(&self, join_as: JoinAs, repairing: &[MemberId]) -> Result<(), Error> {
         let cluster = self.cluster();
         let (voters, started) = voters(&cluster);
         if join_as == JoinAs::Voter {
@@ -89,7 +89,7 @@ impl Server {
                 return Err(Error::NotEnoughStartedMembers);
             }
         }
-        if voters.len() > 1 && self.connected(&voters) < quorum(voters.len() + 1) {
+        if voters.len() > 1 && self.connected(&voters, repairing) < quorum(voters.len() + 1) {
             tracing::warn!(
                 "rejecting member add request; local member has not been connected to majority peers, reconfigure breaks active quorum"
             );
@@ -101,13 +101,13 @@ impl Server {
     /// Removes a member permanently. Returns the new member list.
     pub async fn member_remove(&self, id: MemberId) -> Result<Vec<Member>, Error> {
         if self.shared.local.config.strict_reconfig_check {
-            self.may_remove(id)?;
+            self.may_remove(id, &self.repairing_peers().await)?;
         }
         self.move_leadership_from(id).await;
         self.configure(ConfChange::remove_node(id.0)).await
     }
 
-    fn may_remove(&self, id: MemberId) -> Result<(), Error> {
+    fn may_remove(&self, id: MemberId, repairing: &[MemberId]) -> Result<(), Error> {
         let cluster = self.cluster();
         if cluster.member(id).is_some_and(|member| member.is_learner) {
             return Ok(());
@@ -125,11 +125,12 @@ impl Server {
             );
             return Err(Error::NotEnoughStartedMembers);
         }
-        // Removing a member that is down cannot break the active quorum.
-        if id != self.shared.local.member_id && self.shared.local.network.active_for(id).is_none() {
+        // Removing a member that is down or repairing cannot break the active quorum.
+        let is_down = id != self.shared.local.member_id && self.shared.local.network.active_for(id).is_none();
+        if is_down || repairing.contains(&id) {
             return Ok(());
         }
-        let left = self.connected(&voters).saturating_sub(1);
+        let left = self.connected(&voters, repairing).saturating_sub(1);
         if left < 1 + voters.len().saturating_sub(1) / 2 {
             tracing::warn!(
                 requested_member_remove_id = %id,
@@ -249,13 +250,14 @@ impl Server {
         Ok(self.cluster().members().cloned().collect())
     }
 
-    /// Counts the `members` that have been connected for [`HEALTHY_AFTER`]. This member counts as connected.
-    fn connected(&self, members: &[&Member]) -> usize {
+    /// Counts the `members` that have been connected for [`HEALTHY_AFTER`], and are not `repairing`. This member
+    /// counts as connected.
+    fn connected(&self, members: &[&Member], repairing: &[MemberId]) -> usize {
         let is_connected = |id| {
             id == self.shared.local.member_id
                 || self.shared.local.network.active_for(id).is_some_and(|active| active >= HEALTHY_AFTER)
         };
-        members.iter().filter(|member| is_connected(member.id)).count()
+        members.iter().filter(|member| is_connected(member.id) && !repairing.contains(&member.id)).count()
     }
 }
 

@@ -1,10 +1,14 @@
 //! What a member tells clients and peers about its repair.
 
+use std::time::Duration;
+
 use membership::{Member, MemberId};
 
 use crate::requests::server::Server;
 use crate::state::damage::FileHealth;
 use crate::state::repair::Fitness;
+
+const ASK_LIMIT: Duration = Duration::from_secs(1);
 
 impl Server {
     /// Returns whether this member is silent or refilling. Its store may then be empty or old, so it serves no clients.
@@ -35,6 +39,19 @@ impl Server {
             return Vec::new();
         }
         self.cluster().members().cloned().collect()
+    }
+
+    /// Returns the connected peers that say that they are repairing, and so do not vote.
+    pub(super) async fn repairing_peers(&self) -> Vec<MemberId> {
+        let (cluster, network) = (self.cluster(), &self.shared.local.network);
+        let connected = cluster.members().filter(|member| network.active_for(member.id).is_some());
+        let urls = connected.flat_map(|member| member.peer_urls.iter().map(|url| (member.id, url)));
+        let asked: Vec<_> = urls.map(|(id, url)| (id, network.ask_fitness(url, ASK_LIMIT))).collect();
+        let mut repairing = Vec::new();
+        for (id, answer) in asked {
+            repairing.extend((answer.await == Ok(Fitness::Repairing)).then_some(id));
+        }
+        repairing
     }
 
     /// Notes a peer of this cluster that is not in the member list. A member without data finds its cluster that way.

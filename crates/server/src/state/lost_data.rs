@@ -123,7 +123,16 @@ impl Local {
                 };
                 let (member_id, cluster_id, members) = (listed_as, self.cluster_id, members.to_vec());
                 let (evidence, step) = (evidence.clone(), Step::Silent);
-                let marker = Marker { member_id, cluster_id, members, evidence, holds_data, commit, step };
+                let marker = Marker {
+                    member_id,
+                    cluster_id,
+                    members,
+                    evidence,
+                    holds_data,
+                    is_from_start: false,
+                    commit,
+                    step,
+                };
                 match marker.save(self.repair.disk.as_ref(), &self.config) {
                     Ok(()) => return self.stop_with(StopReason::Restart),
                     Err(error) => tracing::error!(%error, "failed to write the marker of a repair"),

@@ -40,6 +40,8 @@ pub struct Marker {
     pub evidence: String,
     /// Whether the directory holds data of this cluster. If not, it was empty, or has founded a cluster by mistake.
     pub holds_data: bool,
+    /// Whether a failed start gave the only evidence. The repair then ends if the files come back whole.
+    pub is_from_start: bool,
     /// The highest commit index in the member's own files.
     pub commit: Index,
     pub step: Step,
@@ -117,6 +119,7 @@ impl Marker {
             "members": serde_json::from_str::<Value>(&encode_members(&self.members)).ok(),
             "evidence": self.evidence,
             "holds-data": self.holds_data,
+            "from-start": self.is_from_start,
             "commit": self.commit.0,
             "step": step,
             "leader": answer.map(|answer| MemberId(answer.leader).to_string()),
@@ -142,6 +145,7 @@ impl Marker {
             members: decode_members(fields["members"].to_string().as_bytes()).ok()?,
             evidence: fields["evidence"].as_str()?.to_owned(),
             holds_data: fields["holds-data"].as_bool()?,
+            is_from_start: fields["from-start"].as_bool()?,
             commit: Index(fields["commit"].as_u64()?),
             step: match fields["step"].as_str()? {
                 "silent" => Step::Silent,
@@ -173,6 +177,7 @@ mod tests {
             members: vec![Member { id: MemberId(u64::MAX - 1), peer_urls, is_learner: true, attributes }],
             evidence: "two\nlines".to_owned(),
             holds_data: true,
+            is_from_start: false,
             commit: Index(3),
             step: Step::Moving(Answer { leader: 4, term: Term(5), index: Index(6) }),
         };

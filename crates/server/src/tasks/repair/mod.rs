@@ -71,6 +71,7 @@ impl Repairer {
                 members: self.server.cluster().members().cloned().collect(),
                 evidence,
                 holds_data: true,
+                is_from_start: false,
                 commit: self.consensus.raft.committed(),
                 step: Step::Silent,
             };

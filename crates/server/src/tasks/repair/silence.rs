@@ -10,7 +10,6 @@ use tokio::time::sleep;
 
 use super::survey::Voters;
 use super::{Repairer, WAIT};
-use crate::network::RemoteCluster;
 use crate::state::failure::FailureKind;
 use crate::state::inputs::RaftInput;
 use crate::state::repair::{Fitness, Marker, Obstacle};
@@ -73,7 +72,7 @@ impl Repairer {
             let leader = first.map(|first| MemberId(first.leader));
             if local.repair.is_hollow() {
                 let answers = self.update_members(marker, leader).await;
-                if !marker.holds_data && self.is_founded_anew(&answers) {
+                if !marker.holds_data && local.config.is_expected_as_new(&answers) {
                     return self.start_afresh(marker).await;
                 }
             }
@@ -112,13 +111,6 @@ impl Repairer {
             self.local.fail(FailureKind::AheadOfCluster, error);
         }
         marker.commit > answer.index
-    }
-
-    /// Returns whether the peers that answer expect a new member at this member's URLs.
-    fn is_founded_anew(&self, answers: &[RemoteCluster]) -> bool {
-        let config = &self.local.config;
-        config.find_remembered(answers).is_none()
-            && answers.iter().any(|answer| config.find_own(&answer.members).is_some())
     }
 
     async fn start_afresh(&self, marker: &Marker) {
