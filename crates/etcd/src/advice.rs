@@ -171,6 +171,9 @@ pub fn for_boot(error: &BootError, config: &Config) -> Advice {
              from a backup: etcdutl verify shows which member has the newest data"
                 .to_owned(),
         ),
+        BootError::UnfinishedRecovery => {
+("the data directory cannot be used", format!("run {} again", config.recover_command()))
+}
         BootError::Config(_) => (START_FAILED, CHECK_SETTINGS.to_owned()),
         BootError::Io { .. } => ("failed to start the member", CHECK_DISK.to_owned()),
         // Compat: these two titles are etcd's.
@@ -240,7 +243,7 @@ pub fn for_failure(failure: &Failure, config: &Config, id: MemberId) -> Advice {
             "the data directory is gone",
             format!(
                 "if the directory was moved or unmounted, put it back before you start again: a lone member would \
-                 start empty. If it is lost, {}",
+                 start empty. If it is lost, start again: a member with two other voters repairs itself. Otherwise {}",
                 replace_or_restore(&replace)
             ),
         ),
@@ -261,9 +264,10 @@ pub fn for_failure(failure: &Failure, config: &Config, id: MemberId) -> Advice {
 }
 
 fn lost_data(config: &Config, listed_as: Option<MemberId>) -> String {
+    let off = if config.auto_repair { "" } else { " Automatic repair is off (--auto-repair)." };
     format!(
         "this member has run before, but {} lacks the data that its cluster relies on. Check that this is the right \
-         directory, and that its disk is mounted. If the data is lost, {}. The file {mark} prevents further starts; \
+         directory, and that its disk is mounted.{off} If the data is lost, {}. The file {mark} prevents further starts; \
          these steps clear it. Only if the other members' data is to be given up: stop them all, and delete {mark}",
         config.data_dir.display(),
         replace_or_restore(&replacement(config, listed_as)),

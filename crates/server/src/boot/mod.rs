@@ -132,6 +132,8 @@ pub enum BootError {
     NoPeerAnswers(Box<BootError>),
     /// `--force-new-cluster` is set, but the directory is in a repair, and lacks the cluster's data.
     ForcedWithoutData,
+    /// `etcdutl recover` was interrupted while it exchanged the files.
+    UnfinishedRecovery,
 }
 
 impl fmt::Display for BootError {
@@ -143,6 +145,7 @@ impl fmt::Display for BootError {
                 write!(f, "an earlier start found that data is lost: {evidence}")
             }
             BootError::Unrepaired { error, .. } | BootError::NoPeerAnswers(error) => error.fmt(f),
+            BootError::UnfinishedRecovery => f.write_str("a recovery of this member is unfinished"),
             BootError::ForcedWithoutData => f.write_str(
                 "--force-new-cluster is set, but this member is being repaired, and its data is incomplete",
             ),

@@ -169,8 +169,12 @@ impl Dir<'_> {
     /// Starts a hollow member in an empty directory, if one of the `answers` lists its URLs as a started member.
     pub(super) fn repair_if_remembered(&self, answers: &[RemoteCluster]) -> Result<Option<Booted>> {
         let Some((answer, me)) = self.config.find_remembered(answers) else { return Ok(None) };
-        if Obstacle::find(self.config, me.id, &answer.members).is_some() || self.is_recurring() {
+        if Obstacle::find(self.config, me.id, &answer.members).is_some() {
             return Ok(None);
+        }
+        if self.is_recurring() {
+            let error = Box::new(BootError::AlreadyBootstrapped(me.id));
+            return Err(BootError::Unrepaired { error, member_id: me.id, obstacle: Obstacle::Recurring });
         }
         // This process does not serve its peer URLs yet. An answer comes from the real member, whose flags were copied.
         let asked: Vec<_> =

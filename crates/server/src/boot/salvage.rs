@@ -35,10 +35,7 @@ impl Dir<'_> {
         if !salvage::is_interrupted(self.disk.as_ref(), &self.paths()).unwrap_or(false) {
             return Ok(());
         }
-        Err(BootError::Config(format!(
-            "a recovery of this member is unfinished: run etcdutl recover --data-dir {} again",
-            self.config.data_dir.display()
-        )))
+        Err(BootError::UnfinishedRecovery)
     }
 
     fn paths(&self) -> Paths {

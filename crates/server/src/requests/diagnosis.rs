@@ -215,8 +215,9 @@ fn quorum_help(reachable: usize, missing: &[&Member], names: &[String], data: Da
     let quorum = (reachable + missing.len()) / 2 + 1;
     let to_start = match (quorum.saturating_sub(reachable), missing) {
         (0, _) => {
-            return "enough voters are connected, but they elect no leader: they may hang, or the network may fail \
-                    in one direction; run etcdctl endpoint status on each"
+            return "enough voters are connected, but they elect no leader: they may be waiting for a repair, they may \
+                    hang, or the network may fail in one direction; run etcdctl endpoint status on each, and follow \
+                    its help"
                 .to_owned();
         }
         (_, [added]) if added.attributes.name.is_empty() => {

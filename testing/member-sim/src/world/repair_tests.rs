@@ -134,6 +134,23 @@ impl Script {
     }
 }
 
+/// Restores the file `/backup` into the member's directories.
+fn restore_backup(disk: &MemDisk, config: server::Config) {
+    let order = Restore {
+        snapshot: "/backup".into(),
+        data_dir: config.data_dir.clone(),
+        wal_dir: config.wal_dir(),
+        name: config.name,
+        initial_cluster: config.initial_cluster,
+        initial_cluster_token: config.initial_cluster_token,
+        initial_advertise_peer_urls: config.initial_advertise_peer_urls,
+        hash: Hash::Ignored,
+        initial_memory_map_size_bytes: 0,
+        bump: None,
+    };
+    restore(&(Arc::new(disk.clone()) as Arc<dyn Disk>), LOG, &order).unwrap();
+}
+
 /// A and X commit an entry. X is emptied, A stops, and B campaigns without that entry.
 #[tokio::test(start_paused = true)]
 async fn an_emptied_member_does_not_vote() {
@@ -266,19 +283,7 @@ async fn a_repair_does_not_undo_a_restore() {
     disk.write("/backup".as_ref(), &script.0.slots[X].disk.read(&damage::database(&config)).unwrap())
         .unwrap();
     assert!(script.writes(A, "unwanted").await);
-    let order = Restore {
-        snapshot: "/backup".into(),
-        data_dir: config.data_dir.clone(),
-        wal_dir: config.wal_dir(),
-        name: config.name,
-        initial_cluster: config.initial_cluster,
-        initial_cluster_token: config.initial_cluster_token,
-        initial_advertise_peer_urls: config.initial_advertise_peer_urls,
-        hash: Hash::Ignored,
-        initial_memory_map_size_bytes: 0,
-        bump: None,
-    };
-    restore(&(Arc::new(disk.clone()) as Arc<dyn Disk>), LOG, &order).unwrap();
+    restore_backup(&disk, config);
     script.0.slots[X].replace_disk(&script.0.wires, disk);
     // The restored member's indexes start anew.
     script.0.applied.clear();
@@ -364,4 +369,67 @@ async fn a_repair_does_not_depose_a_leader_that_cannot_be_replaced() {
         assert!(script.leads(leader) && script.server(leader).raft().term() == term);
         script.finish(refilling.len() as u64 + 1).await;
     }
+}
+
+/// X is emptied while A is down, and waits with a marker. The operator then restores a snapshot beside that marker.
+#[tokio::test(start_paused = true)]
+async fn a_restore_ends_a_repair() {
+    let mut script = Script::of(3).await;
+    assert!(script.writes(A, "restored").await);
+    script.wait(1).await;
+    let config = script.0.slots[X].config.clone();
+    let backup = script.0.slots[X].disk.read(&damage::database(&config)).unwrap();
+    script.stop(A);
+    script.empty(X);
+    script.until(|script| script.0.is_repairing(X)).await;
+    script.stop(X);
+    script.stop(B);
+
+    let (waiting, disk) = (script.0.slots[X].disk.clone(), MemDisk::new());
+    disk.write("/backup".as_ref(), &backup).unwrap();
+    restore_backup(&disk, config.clone());
+    copy_files(&waiting, &disk, &config.repair_marker());
+    script.0.slots[X].replace_disk(&script.0.wires, disk);
+    script.0.applied.clear();
+    script.0.start(X).unwrap();
+    assert!(!script.0.is_repairing(X));
+    assert_eq!(script.server(X).view().key_count(), 1);
+}
+
+/// X starts while its directory is still being copied. No majority runs that could refill it.
+#[tokio::test(start_paused = true)]
+async fn files_that_come_back_end_a_repair() {
+    let mut script = Script::of(3).await;
+    assert!(script.writes(A, "kept").await);
+    script.stop(A);
+    script.stop(X);
+    let (config, original) = (script.0.slots[X].config.clone(), script.0.slots[X].disk.clone());
+    script.0.slots[X].replace_disk(&script.0.wires, MemDisk::new());
+    script.0.start(X).unwrap();
+    assert!(script.0.is_repairing(X));
+    script.stop(X);
+    for dir in [config.snap_dir(), config.wal_dir()] {
+        copy_files(&original, &script.0.slots[X].disk, &dir);
+    }
+    script.0.start(X).unwrap();
+    script.until(|script| script.leads(B) || script.leads(X)).await;
+}
+
+fn copy_files(from: &MemDisk, to: &MemDisk, dir: &std::path::Path) {
+    to.create_dir_all(dir).unwrap();
+    for path in from.list(dir).unwrap().iter().map(|name| dir.join(name)) {
+        to.write(&path, &from.read(&path).unwrap()).unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removal_does_not_count_on_the_vote_of_a_refilling_member() {
+    let mut script = Script::of(3).await;
+    let [b, x] = [B, X].map(|at| membership::MemberId(script.id(at)));
+    script.0.wires.hold(move |message| message.kind == MessageType::App && message.to == x.0);
+    script.empty(X);
+    script.until(|script| script.is_refilling(X)).await;
+    let server = script.server(A);
+    assert_eq!(script.run(server.member_remove(b)).await, Err(server::Error::Unhealthy));
+    assert_eq!(script.run(server.member_remove(x)).await.unwrap().len(), 2);
 }

@@ -58,9 +58,10 @@ impl Obstacle {
                 config.recover_command()
             ),
             Obstacle::Restored => format!(
-                "the database file comes from a restore that no leader has continued, and a repair would undo that \
-                 restore. Restore again, into an empty --data-dir and an empty --wal-dir. To give the restore up instead, \
-                 move {} away and start again",
+                "the database file comes from a restore or a recovery that no leader has continued, and it is damaged or \
+                 does not fit the log. If that command ran without this member's --wal-dir, repeat it with the flag. \
+                 Otherwise restore again, into an empty --data-dir and an empty --wal-dir. Only if other members run with \
+                 the data that you want, move {} away and start again: a lone member would start empty",
                 config.machine().files
             ),
             Obstacle::Recurring => format!(

@@ -140,8 +140,12 @@ impl Repairer {
         };
         let own_data =
             if marker.holds_data { "This member's files are unchanged" } else { "This member holds no data" };
+        let first = match voters.could_elect_if_all_ran() {
+            true => "start the other members, or repair the connection; the repair then continues",
+            false => "too many members need a repair, so waiting helps only if one of them votes again",
+        };
         let help = format!(
-            "start the other members, or repair the connection; the repair then continues. {own_data}. If no majority can \
+            "{first}. {own_data}. If no majority can \
              run again, stop all members, and compare them with etcdutl verify. On the one with the newest data, run \
              etcdutl recover --data-dir DIR --force-new-cluster, and let the others join it as new members. Or {}",
             Repair::Restore

@@ -41,6 +41,11 @@ impl Voters {
         self.able_count() + usize::from(self.includes_this_member) >= self.quorum()
     }
 
+    /// Returns whether starting the unreachable voters could give a majority. So it does while no voter is known.
+    pub fn could_elect_if_all_ran(&self) -> bool {
+        self.others.is_empty() || self.others.len() - self.with(Fitness::Repairing).count() >= self.quorum()
+    }
+
     pub fn can_refill(&self) -> bool {
         self.can_elect() && self.with(Fitness::Sound).next().is_some()
     }
