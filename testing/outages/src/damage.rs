@@ -2,15 +2,16 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-use support::failure::{Outcome, fail};
+use support::failure::{Outcome, ensure};
+use support::image::{Image, SECTOR_BYTES};
 
 use crate::beside_etcd::{Service, compare};
-use crate::evidence::expect_parts;
+use crate::evidence::{Condition, expect_parts};
 use crate::member::{Member, WAIT, cluster, start_all};
-use crate::{Scenario, Site, gateway};
+use crate::{Scenario, Site, gateway, remedy};
 
 pub const SCENARIOS: &[Scenario] = &[
     ("branch-sector", |site| compare(site, Service::Right, branch_sector)),
@@ -19,9 +20,11 @@ pub const SCENARIOS: &[Scenario] = &[
     ("log-hole-old-file", |site| compare(site, Service::Refused, |site| log_hole(site, DatabaseFile::Old))),
     ("log-foreign-tail", |site| compare(site, Service::Right, log_foreign_tail)),
     ("torn-write-everywhere", |site| compare(site, Service::Right, torn_write_everywhere)),
+    ("damage-while-alone", damage_while_alone),
 ];
 
-const SECTOR: [u8; 512] = [0; 512];
+const SECTOR: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
+const ALL_KEYS: &str = r#"{"key":"AA==","range_end":"AA==","serializable":true}"#;
 const FIRST_SEGMENT: &str = "0000000000000000-0000000000000000.wal";
 
 /// Returns a value of 900 bytes, in base64.
@@ -43,8 +46,7 @@ fn service(member: &mut Member, keys: usize) -> Outcome<Service> {
         if member.process()?.exit_status()?.is_some() {
             return Ok(Some(Service::Refused));
         }
-        let body = r#"{"key":"AA==","range_end":"AA==","serializable":true}"#;
-        let answer = gateway::post(member.client_url, "range", body).unwrap_or_default();
+        let answer = gateway::post(member.client_url, "range", ALL_KEYS).unwrap_or_default();
         let is_complete = answer.matches(&value()).count() == keys;
         Ok(answer.contains("\"header\"").then_some(if is_complete { Service::Right } else { Service::Wrong }))
     })
@@ -56,71 +58,6 @@ fn stopped_with(site: &Site, keys: usize) -> Outcome<Member> {
     fill(&member, 0..keys)?;
     member.terminate()?;
     Ok(member)
-}
-
-/// A member's file, for finding and overwriting its structures.
-struct Image {
-    path: PathBuf,
-    bytes: Vec<u8>,
-}
-
-impl Image {
-    fn read(path: PathBuf) -> Outcome<Image> {
-        Ok(Image { bytes: fs::read(&path)?, path })
-    }
-
-    fn database(member: &Member) -> Outcome<Image> {
-        Image::read(member.data_dir.join("member/snap/db"))
-    }
-
-    /// Reads the first megabyte of the log, which holds all its records.
-    fn log(member: &Member) -> Outcome<Image> {
-        let (path, mut bytes) = (member.data_dir.join("member/wal").join(FIRST_SEGMENT), vec![0; 1 << 20]);
-        fs::File::open(&path)?.read_exact_at(&mut bytes, 0)?;
-        Ok(Image { path, bytes })
-    }
-
-    fn number(&self, at: usize, len: usize) -> usize {
-        self.bytes[at..at + len].iter().rev().fold(0, |sum, byte| sum << 8 | usize::from(*byte))
-    }
-
-    fn overwrite(&self, at: usize, bytes: &[u8]) -> Outcome {
-        Ok(fs::OpenOptions::new().write(true).open(&self.path)?.write_all_at(bytes, at as u64)?)
-    }
-
-    fn page_size(&self) -> usize {
-        self.number(24, 4)
-    }
-
-    /// Returns the field at `at` of the newer meta page.
-    fn meta(&self, at: usize) -> usize {
-        let second = self.page_size();
-        self.number(at + if self.number(64, 8) > self.number(second + 64, 8) { 0 } else { second }, 8)
-    }
-
-    /// Returns the offsets of the elements of a page.
-    fn elements(&self, page: usize) -> Vec<usize> {
-        let start = page * self.page_size();
-        (1..=self.number(start + 10, 2)).map(|index| start + 16 * index).collect()
-    }
-
-    fn root_of_keys(&self) -> Outcome<usize> {
-        let mut names = self.elements(self.meta(32)).into_iter().map(|at| at + self.number(at + 4, 4));
-        match names.find(|at| self.bytes[*at..].starts_with(b"key")) {
-            Some(name) => Ok(self.number(name + 3, 8)),
-            None => fail("the file has no bucket \"key\""),
-        }
-    }
-
-    /// Returns the offsets of the log's records, followed by the log's end.
-    fn records(&self) -> Vec<usize> {
-        let next = |at: &usize| Some(self.number(*at, 7)).filter(|len| *len > 0).map(|len| at + 8 + len);
-        std::iter::successors(Some(0), |at| next(at).map(|end| end.next_multiple_of(8))).collect()
-    }
-
-    fn log_end(&self) -> usize {
-        self.records().last().copied().unwrap_or_default()
-    }
 }
 
 /// Returns whether some file in `dir` contains `bytes`.
@@ -137,8 +74,8 @@ fn is_kept(dir: &Path, bytes: &[u8]) -> Outcome<bool> {
 
 fn branch_sector(site: &Site) -> Outcome<Service> {
     let mut member = stopped_with(site, 200)?;
-    let file = Image::database(&member)?;
-    let root = file.root_of_keys()?;
+    let file = Image::database(&member.data_dir)?;
+    let root = file.root_of("key")?;
     let elements = file.elements(root);
     let last = elements[elements.len() - 1];
     // The last sector of the branch's keys, which holds no element.
@@ -154,6 +91,12 @@ fn branch_sector(site: &Site) -> Outcome<Service> {
             expect_parts(&String::from_utf8(output.stderr)?, &[&format!("page {root}: ")])?;
         }
     }
+    if site.is_kelson() {
+        member.flag("--auto-repair=false").start()?;
+        member.exits(&[&format!("page {root}: the page does not match its checksum"), "etcdutl recover"])?;
+        // The log is complete, so the member can rebuild the file.
+        member.flag("--auto-repair=true");
+    }
     member.start()?;
     let service = service(&mut member, 200)?;
     if site.is_kelson() {
@@ -162,11 +105,36 @@ fn branch_sector(site: &Site) -> Outcome<Service> {
     Ok(service)
 }
 
+/// A lone member finds a bad page while it runs. It serves the other keys, but no backup.
+fn damage_while_alone(site: &Site) -> Outcome {
+    let damage = Condition("Damage", "damaged database file");
+    let [mut member] = cluster(site, &["--scrub-interval=1s"])?;
+    fill(&member, 0..40)?;
+    // The new file holds all keys, and no old copies of their pages.
+    member.run("etcdctl defrag")?;
+    let file = Image::database(&member.data_dir)?;
+    let leaf = file.tree(file.root_of("key")?)[3];
+    file.overwrite(file.used_bytes(leaf).start + SECTOR_BYTES, &SECTOR)?;
+    member.shows(damage, &[&format!("page {leaf}")])?;
+    let answer = gateway::post(member.client_url, "range", ALL_KEYS)?;
+    expect_parts(&answer, &["database file is damaged"])?;
+    expect_parts(&gateway::post(member.client_url, "range", r#"{"key":"0039"}"#)?, &[&value()])?;
+    let saved = member.run("etcdctl snapshot save backup.db");
+    ensure!(saved.is_err() && !member.dir.join("backup.db").exists(), "the damaged file was backed up");
+
+    let help = member.last_help(damage)?;
+    member.terminate()?;
+    member.run(&format!("{} --yes", remedy::command(&help, "etcdutl recover")?))?;
+    member.serve()?;
+    ensure!(service(&mut member, 40)? == Service::Right, "keys are missing after etcdutl recover");
+    member.run("etcdctl snapshot save backup.db").map(drop)
+}
+
 /// Kelson stores the list of free pages when it stops. etcd never does, so it cannot lose that list.
 fn freelist_sector(site: &Site) -> Outcome<Service> {
     let mut member = stopped_with(site, 20)?;
     if site.is_kelson() {
-        let file = Image::database(&member)?;
+        let file = Image::database(&member.data_dir)?;
         file.overwrite(file.meta(48) * file.page_size(), &SECTOR)?;
     }
     member.start()?;
@@ -182,14 +150,14 @@ enum DatabaseFile {
 
 fn log_hole(site: &Site, database: DatabaseFile) -> Outcome<Service> {
     let mut member = stopped_with(site, 10)?;
-    let old = Image::database(&member)?;
+    let old = Image::database(&member.data_dir)?;
     member.serve()?;
     fill(&member, 10..60)?;
     member.terminate()?;
     if database == DatabaseFile::Old {
         fs::write(&old.path, &old.bytes)?;
     }
-    let log = Image::log(&member)?;
+    let log = Image::log(&member.wal_dir())?;
     let records = log.records();
     let (hole, later) = (records[records.len() / 2], records[records.len() - 10]);
     log.overwrite(hole, &SECTOR)?;
@@ -201,23 +169,27 @@ fn log_hole(site: &Site, database: DatabaseFile) -> Outcome<Service> {
             member.process()?.exit_status().map(|exit| (has_opened || exit.is_some()).then_some(()))
         })?;
     } else if service(&mut member, 60)? == Service::Refused {
-        member.exits(&[&format!("{FIRST_SEGMENT} is damaged at byte {hole}"), "no torn write"])?;
+        member.exits(&[
+            &format!("{FIRST_SEGMENT} is damaged at byte {hole}"),
+            "no torn write",
+            "etcdutl recover",
+        ])?;
     } else {
         return Ok(Service::Wrong);
     }
     member.kill();
-    let is_kept = is_kept(&member.data_dir.join("member/wal"), &log.bytes[later..later + 64])?;
+    let is_kept = is_kept(&member.wal_dir(), &log.bytes[later..later + 64])?;
     Ok(if is_kept { Service::Refused } else { Service::Wrong })
 }
 
 /// After a power cut, some file systems show old data of the disk in a block that was being written.
 fn log_foreign_tail(site: &Site) -> Outcome<Service> {
     let mut member = stopped_with(site, 20)?;
-    let (log, foreign) = (Image::log(&member)?, b"text of a deleted file\n".repeat(100));
+    let (log, foreign) = (Image::log(&member.wal_dir())?, b"text of a deleted file\n".repeat(100));
     log.overwrite(log.log_end(), &foreign)?;
     member.start()?;
     let service = service(&mut member, 20)?;
-    Ok(if is_kept(&member.data_dir.join("member/wal"), &foreign)? { service } else { Service::Wrong })
+    Ok(if is_kept(&member.wal_dir(), &foreign)? { service } else { Service::Wrong })
 }
 
 /// All members lose power during a large write, of which only the first sector does not reach the disk.
@@ -225,7 +197,9 @@ fn torn_write_everywhere(site: &Site) -> Outcome<Service> {
     let mut members = cluster::<3>(site, &[])?;
     fill(&members[0], 0..10)?;
     members.iter_mut().for_each(|member| member.kill());
-    let before = members.iter().map(|member| Ok((Image::database(member)?, Image::log(member)?.log_end())));
+    let before = members
+        .iter()
+        .map(|member| Ok((Image::database(&member.data_dir)?, Image::log(&member.wal_dir())?.log_end())));
     let before = before.collect::<Outcome<Vec<_>>>()?;
     // The records of a second run stand for the write.
     start_all(&mut members)?;
@@ -234,7 +208,7 @@ fn torn_write_everywhere(site: &Site) -> Outcome<Service> {
     members.iter_mut().for_each(|member| member.kill());
     for (member, (database, end)) in members.iter().zip(before) {
         fs::write(&database.path, &database.bytes)?;
-        Image::log(member)?.overwrite(end, &SECTOR[end % SECTOR.len()..])?;
+        Image::log(&member.wal_dir())?.overwrite(end, &SECTOR[end % SECTOR.len()..])?;
     }
     if start_all(&mut members).is_err() {
         return Ok(Service::Refused);

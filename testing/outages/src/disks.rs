@@ -118,12 +118,12 @@ fn damaged_wal(site: &Site) -> Outcome {
     c.run(&format!("etcdctl put later {}", "x".repeat(10_000)))?;
     c.terminate()?;
     damage(&c.data_dir.join("member/wal/0000000000000000-0000000000000000.wal"))?;
-    c.start()?;
+    c.without_repair().start()?;
     let help = c.exits(&[
         "the write-ahead log is damaged",
         "crc mismatch",
-        "etcdctl member list",
-        "etcdutl snapshot restore",
+        "--auto-repair=true",
+        "etcdutl recover",
     ])?;
     remedy::replace(&help, &mut c, &a)
 }

@@ -26,11 +26,8 @@ pub const READ_ONLY: Condition = Condition("ReadOnly", "read-only");
 impl Condition {
     /// Returns the start of its log line's message, up to the closing quote or to the figures.
     fn logged(self) -> String {
-        format!(
-            r#""msg":"{}{}"#,
-            self.1,
-            if matches!(self.0, "Reserve" | "HashMismatch") { ": " } else { "\"" }
-        )
+        let has_figures = matches!(self.0, "Reserve" | "HashMismatch" | "Repairing");
+        format!(r#""msg":"{}{}"#, self.1, if has_figures { ": " } else { "\"" })
     }
 }
 
@@ -71,6 +68,12 @@ impl Member {
         expect_parts(&self.run("etcdctl endpoint status")?.stderr, &[&printed, "; help: "])?;
         let json = self.run("etcdctl endpoint status -w json")?.stdout;
         expect_parts(&json, &[&format!(r#""type":"{kind}","message":"{message}","since":"#)])
+    }
+
+    /// Returns the help in the newest log line of the condition.
+    pub fn last_help(&mut self, condition: Condition) -> Outcome<String> {
+        let lines = self.wait_for_lines(1, &[&condition.logged()])?;
+        help_of(self.log().lines().nth(lines[lines.len() - 1]).unwrap_or_default())
     }
 
     /// Checks that the condition shows and repeats while clients keep trying. Returns its help.

@@ -1,4 +1,5 @@
-//! Members that lose their data directory, and restored members beside their old peers.
+//! Members that lose their data directory, and restored members beside their old peers. `repair.rs` has the
+//! members that repair themselves.
 
 use std::fs;
 
@@ -20,13 +21,13 @@ pub const SCENARIOS: &[Scenario] = &[
     ("removed-directory", |site| compare(site, Service::Refused, removed_directory)),
 ];
 
-const LOST: &[&str] = &["this member has lost data", "fatal"];
+pub const LOST: &[&str] = &["this member has lost data", "fatal"];
 const EARLIER_PEERS: Condition = Condition("ForeignPeers", "peers of an earlier cluster");
 const DISOWNED: Condition = Condition("PeerUnreachable", "peer does not know this member");
-const VALUE: &str = "written-before";
+pub const VALUE: &str = "written-before";
 
 /// Builds a cluster as kubeadm does: the flags of the first member list only itself. The second member leads.
-fn grown_cluster<const N: usize>(site: &Site) -> Outcome<[Member; N]> {
+pub fn grown_cluster<const N: usize>(site: &Site) -> Outcome<[Member; N]> {
     let mut members = plan::<N>(site)?;
     for n in 0..N {
         let cluster = initial_cluster(&members[..=n]);
@@ -64,7 +65,7 @@ fn was_called(member: &Member) -> bool {
 
 fn first_member_lost(site: &Site) -> Outcome<Service> {
     let [mut a, mut b, _c] = grown_cluster(site)?;
-    a.wipe()?;
+    a.without_repair().wipe()?;
     if !site.is_kelson() {
         // etcd stops only if the old leader's heartbeat arrives in time, so either result is possible.
         a.start()?;
@@ -186,7 +187,7 @@ fn forgotten_learner(site: &Site) -> Outcome<Service> {
 fn rebuilt_one_by_one(site: &Site) -> Outcome<Service> {
     let [mut a, mut b, mut c] = cluster(site, &[])?;
     for member in [&mut a, &mut b] {
-        member.wipe()?;
+        member.without_repair().wipe()?;
         member.start()?;
         member.exits(&["has already been bootstrapped"])?;
     }

@@ -16,6 +16,7 @@ mod member;
 mod peers;
 mod recover;
 mod remedy;
+mod repair;
 mod space;
 mod starts;
 mod volume;
@@ -46,6 +47,7 @@ const SCENARIOS: &[&[Scenario]] = &[
     machines::SCENARIOS,
     peers::SCENARIOS,
     recover::SCENARIOS,
+    repair::SCENARIOS,
     space::SCENARIOS,
     starts::SCENARIOS,
 ];

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::ops::{Deref, DerefMut};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use support::cluster;
@@ -82,6 +83,12 @@ impl Member {
         self
     }
 
+    /// Turns the automatic repair off from the next start on. Go's etcd ignores the variable.
+    pub fn without_repair(&mut self) -> &mut Member {
+        self.variable("ETCD_AUTO_REPAIR", "false");
+        self
+    }
+
     /// Starts the member, and waits until it accepts a write.
     pub fn serve(&mut self) -> Outcome {
         self.start()?;
@@ -99,6 +106,11 @@ impl Member {
         // The new member may ask a follower that has not applied the addition yet.
         let mut start = || self.start().and_then(|()| self.wait_for_log("published local member"));
         start().or_else(|_| start())
+    }
+
+    /// Returns the default directory of the log.
+    pub fn wal_dir(&self) -> PathBuf {
+        self.data_dir.join("member/wal")
     }
 
     /// Returns the body of a page such as `/metrics`, whatever its status.

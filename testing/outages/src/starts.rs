@@ -43,7 +43,7 @@ fn lone_survivor(site: &Site) -> Outcome {
 fn lost_disk(site: &Site, state: &str, cause: &str) -> Outcome {
     let [mut a, mut b, mut c] = cluster(site, &[])?;
     let _clients = Clients::start(a.client_url);
-    c.flag(format!("--initial-cluster-state={state}"));
+    c.without_repair().flag(format!("--initial-cluster-state={state}"));
     for _ in 0..10 {
         c.wipe()?;
         a.wait_for_write()?;

@@ -7,6 +7,7 @@ pub mod cluster;
 pub mod failure;
 #[cfg(feature = "cluster")]
 pub mod http;
+pub mod image;
 pub mod log;
 #[cfg(feature = "cluster")]
 pub mod member;
