@@ -10,7 +10,7 @@ use crate::history::{self, Notice, Record};
 use crate::lease_bound::Promise;
 use crate::linearizable::{self, Replay};
 use crate::operation::Operation;
-use crate::{go_faults, hash_check, quota, watch_check};
+use crate::{damage, go_faults, hash_check, quota, watch_check};
 
 /// The findings, and counters that show how much was checked.
 #[derive(Default)]
@@ -87,7 +87,7 @@ fn seen(record: &Record) -> Option<Finding> {
 }
 
 /// Properties that are checked while the cluster runs.
-const PROPERTIES: [&str; 11] = [
+const PROPERTIES: [&str; 12] = [
     "members run",
     "members stop",
     "members change",
@@ -99,6 +99,7 @@ const PROPERTIES: [&str; 11] = [
     "no alarm",
     "equal hashes",
     quota::PROPERTY,
+    damage::PROPERTY,
 ];
 
 /// Counts the answered requests by kind, to show the workload's coverage.

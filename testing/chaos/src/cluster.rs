@@ -1,5 +1,6 @@
 //! The cluster under test: starts and stops its members, and queries their status.
 
+use std::io::{Read, Seek, SeekFrom};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,8 +10,10 @@ use client::{Client, Config, Tls};
 use proto::etcdserverpb::{self, StatusResponse};
 use support::certificates::{self, Authority, Credentials};
 use support::failure::{During, OrFail, Outcome, ensure};
+use support::http;
 use support::member::{Member, Programs, Url};
 use support::process::Signal;
+use tokio::task::block_in_place;
 use tokio::time::Instant;
 
 use crate::addresses::{CLIENT_PORT, HUB, PEER_PORT, address, machine, proxy_address};
@@ -24,8 +27,9 @@ use crate::slow_disk::{Disk, Library};
 /// Entries between snapshots, and entries retained after one. Both are small, so that a member needs a
 /// snapshot after a few seconds of downtime.
 const SNAPSHOT_COUNT: u32 = 100;
-const SNAPSHOT_CATCHUP_ENTRIES: u32 = 50;
+pub const SNAPSHOT_CATCHUP_ENTRIES: u32 = 50;
 const STATUS_TIMEOUT: Duration = Duration::from_millis(800);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 const KILL_LIMIT: Duration = Duration::from_secs(30);
 /// Log lines to report when a member exits unexpectedly.
 const TAIL_LINES: usize = 6;
@@ -63,6 +67,11 @@ pub struct Setup {
     pub seed: u64,
     /// The initial program of each slot. The last slot is a spare for members added later.
     pub programs: Vec<Program>,
+    /// The number of members that found the cluster. The others join it one by one.
+    pub founders: usize,
+    pub catchup_entries: u32,
+    /// Whether Kelson's members scrub their files every second.
+    pub scrubs: bool,
     pub with_proxy: bool,
     pub with_tls: bool,
     pub quota: Quota,
@@ -89,10 +98,12 @@ struct Slot {
     member: Option<Member>,
     /// Whether an exit of the current process is expected, or has been reported.
     may_end: bool,
+    /// Whether any exit is allowed, because the member's files are damaged.
+    is_supervised: bool,
 }
 
 impl Cluster {
-    /// Prepares everything, starts all but the spare slot, and monitors the processes until the runtime ends.
+    /// Prepares everything, starts the founders, and monitors the processes until the runtime ends.
     pub async fn start(setup: Setup, folder: &Path, recorder: Arc<Recorder>) -> Outcome<Arc<Cluster>> {
         let count = setup.programs.len();
         let proxy = if setup.with_proxy { Some(Proxy::start(count).await?) } else { None };
@@ -110,13 +121,15 @@ impl Cluster {
             life: 0,
             member: None,
             may_end: false,
+            is_supervised: false,
         });
         let slots = Mutex::new(slots.collect());
         let cluster =
             Arc::new(Cluster { setup, folder: folder.to_owned(), recorder, proxy, tls, disks, slots });
+        let founders = 0..cluster.setup.founders;
         let initial: Vec<String> =
-            (0..count - 1).map(|slot| format!("{}={}", name(slot, 0), cluster.peer_url(slot))).collect();
-        for slot in 0..count - 1 {
+            founders.clone().map(|slot| format!("{}={}", name(slot, 0), cluster.peer_url(slot))).collect();
+        for slot in founders {
             cluster.lock()[slot].member = Some(cluster.define_member(slot, 0, &initial, "new")?);
             cluster.run(slot)?;
         }
@@ -148,6 +161,10 @@ impl Cluster {
         member.flag(format!("--snapshot-count={SNAPSHOT_COUNT}"));
         if self.setup.quota == Quota::Small {
             member.flag(format!("--quota-backend-bytes={QUOTA_BYTES}"));
+        }
+        if self.setup.founders == 1 {
+            // Otherwise each addition waits until the members have been connected for five seconds.
+            member.flag("--strict-reconfig-check=false");
         }
         if let Some((authority, _)) = &self.tls {
             // Proxied peer connections come from the hub's address.
@@ -182,10 +199,12 @@ impl Cluster {
 
     /// Returns whether the slot's process runs. Records an unexpected exit as a finding, once.
     pub fn is_running(&self, slot: usize) -> bool {
-        let Slot { member: Some(member), may_end, .. } = &mut self.lock()[slot] else { return false };
+        let Slot { member: Some(member), may_end, is_supervised, .. } = &mut self.lock()[slot] else {
+            return false;
+        };
         let Ok(process) = member.process() else { return false };
         let Err(exit) = process.ensure_running() else { return true };
-        if !std::mem::replace(may_end, true) {
+        if !std::mem::replace(may_end, true) && !*is_supervised {
             let what = format!("{exit}, by itself; its log:\n{}", process.log.tail(TAIL_LINES));
             self.recorder.violation("members run", Some(slot), what);
         }
@@ -202,8 +221,11 @@ impl Cluster {
         member.programs.etcd.clone_from(&program.path);
         let mut command = member.command();
         let experimental = if program.is_3_6() { "experimental-" } else { "" };
-        command.arg(format!("--{experimental}snapshot-catchup-entries={SNAPSHOT_CATCHUP_ENTRIES}"));
+        command.arg(format!("--{experimental}snapshot-catchup-entries={}", self.setup.catchup_entries));
         command.arg(format!("--{experimental}watch-progress-notify-interval=1s")).args(&self.setup.flags);
+        if self.setup.scrubs && !program.is_go() {
+            command.env("ETCD_SCRUB_INTERVAL", "1s");
+        }
         if let (Some(disks), true) = (&self.disks, program.uses_libc) {
             disks.set(slot, Disk::default())?;
             command.envs(disks.environment(slot, &member.data_dir));
@@ -239,6 +261,11 @@ impl Cluster {
         if self.is_running(slot) {
             self.lock()[slot].may_end = true;
         }
+    }
+
+    /// Sets whether the exits of this and later processes in the slot are allowed.
+    pub fn supervise(&self, slot: usize, is_supervised: bool) {
+        self.lock()[slot].is_supervised = is_supervised;
     }
 
     pub async fn wait_end(&self, slot: usize, limit: Duration) -> Outcome {
@@ -292,6 +319,31 @@ impl Cluster {
         Ok(count)
     }
 
+    pub fn data_dir(&self, slot: usize) -> Outcome<PathBuf> {
+        self.with_member(slot, |member| member.data_dir.clone())
+    }
+
+    /// Returns whether the member's `--initial-cluster` lists no other member.
+    pub fn is_named_alone(&self, slot: usize) -> bool {
+        slot == 0 && self.setup.founders == 1
+    }
+
+    pub fn log_len(&self, slot: usize) -> Outcome<u64> {
+        Ok(self.with_member(slot, |member| member.log_file.metadata())??.len())
+    }
+
+    /// Returns the log of all the member's processes, from the byte `start` on.
+    pub fn log_from(&self, slot: usize, start: u64) -> Outcome<String> {
+        let mut file = self.with_member(slot, |member| std::fs::File::open(&member.log_file))??;
+        let mut bytes = Vec::new();
+        file.seek(SeekFrom::Start(start)).and_then(|_| file.read_to_end(&mut bytes))?;
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    fn with_member<T>(&self, slot: usize, read: impl FnOnce(&Member) -> T) -> Outcome<T> {
+        self.lock()[slot].member.as_ref().map(read).or_fail(format_args!("slot {slot} has no member"))
+    }
+
     pub fn free_slot(&self) -> Option<usize> {
         let slots = self.lock();
         self.slots().find(|slot| slots[*slot].member.is_none())
@@ -326,6 +378,16 @@ impl Cluster {
             ..Tls::default()
         });
         Client::new(config).during("make a client")
+    }
+
+    /// Returns a page of the member's client port, such as `/metrics`. Fails unless its status is 2xx.
+    pub fn page(&self, slot: usize, path: &str) -> Outcome<String> {
+        let client = match &self.tls {
+            Some((_, credentials)) => http::Client::with_tls(PAGE_TIMEOUT, credentials)?,
+            None => http::Client::new(PAGE_TIMEOUT),
+        };
+        let url = self.client_url(slot) + path;
+        Ok(block_in_place(|| client.send("GET", url, &[], b""))?.success()?.text())
     }
 
     /// Returns the member's status, or `None` on an error or timeout.

@@ -11,11 +11,13 @@ use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Program, Setup};
 use crate::convergence;
+use crate::damage::{self, Damager};
 use crate::fault::Injector;
 use crate::history::{EnoughRecord, FaultRecord, Record, Recorder, RunRecord};
 use crate::liar::{Liar, Lie};
 use crate::load::{ANCHOR, Client};
 use crate::maintenance;
+use crate::membership;
 use crate::memory::Memory;
 use crate::operation::{Micros, Revision, Span};
 use crate::options::Quota;
@@ -24,7 +26,6 @@ use crate::rolling;
 use crate::schedule::{Capabilities, Schedule, Turn};
 use crate::watcher::{WatchSpec, Watcher};
 
-const CLIENTS_PER_MEMBER: usize = 4;
 /// Time limit for a new cluster to elect a leader.
 const START_LIMIT: Duration = Duration::from_secs(60);
 /// Time limit for the first write after a fault is healed.
@@ -39,6 +40,7 @@ const POLL: Duration = Duration::from_millis(50);
 pub struct Plan {
     pub setup: Setup,
     pub course: Course,
+    pub clients_per_member: usize,
     pub lie: Option<Lie>,
     pub folder: PathBuf,
     /// The command line that repeats this episode.
@@ -51,6 +53,8 @@ pub enum Course {
     Faults(Duration),
     /// A rolling upgrade or downgrade through these programs, in order.
     Roll(Vec<Program>),
+    /// This many damages to the files of Kelson's members, one after the other.
+    Damage(usize),
 }
 
 /// Runs the episode and returns its history.
@@ -66,12 +70,19 @@ pub async fn run(plan: Plan, stop: watch::Receiver<bool>) -> Outcome<Vec<Record>
         has_proxy: plan.setup.with_proxy,
         has_disks: plan.setup.programs.iter().any(|program| program.uses_libc),
     };
-    let Setup { seed, quota, .. } = plan.setup;
+    let Setup { seed, quota, founders, .. } = plan.setup;
+    let joiners = founders..plan.setup.programs.len() - 1;
     let cluster = Cluster::start(plan.setup, &plan.folder, Arc::clone(&recorder)).await?;
     wait_ready(&cluster, &stop).await?;
+    for slot in joiners {
+        if !membership::join(&cluster, slot).await? {
+            return recorder.finish();
+        }
+    }
+    let run = Run::begin(seed, cluster, quota, plan.clients_per_member, plan.lie);
     let mut stopping = stop.clone();
     tokio::select! {
-        outcome = run_course(Run::begin(seed, cluster, quota, plan.lie), plan.course, capabilities, &stop) => outcome?,
+        outcome = run_course(run, plan.course, capabilities, &stop) => outcome?,
         _ = stopping.wait_for(|stop| *stop) => return fail("interrupted"),
     }
     recorder.finish()
@@ -83,11 +94,15 @@ async fn run_course(
     capabilities: Capabilities,
     stop: &watch::Receiver<bool>,
 ) -> Outcome {
+    let verifies = matches!(course, Course::Damage(_));
     let state = match course {
         Course::Faults(time) => run.faults(time, capabilities, stop).await?,
         Course::Roll(programs) => run.roll(&programs, stop).await?,
+        Course::Damage(count) => run.damage(count).await?,
     };
+    let cluster = Arc::clone(&run.cluster);
     match state {
+        State::Serving if verifies => run.end().await.and_then(|()| damage::verify(&cluster)),
         State::Serving => run.end().await,
         State::Lost => run.give_up().await,
     }
@@ -127,7 +142,13 @@ struct Run {
 }
 
 impl Run {
-    fn begin(seed: u64, cluster: Arc<Cluster>, quota: Quota, lie: Option<Lie>) -> Run {
+    fn begin(
+        seed: u64,
+        cluster: Arc<Cluster>,
+        quota: Quota,
+        clients_per_member: usize,
+        lie: Option<Lie>,
+    ) -> Run {
         let memory = Arc::new(Memory::default());
         let liar = Arc::new(Liar::new(lie));
         let (enough, stop) = watch::channel(false);
@@ -145,7 +166,7 @@ impl Run {
             next_client += 1;
             Client::new(next_client, seed, &cluster, &memory, &liar)
         };
-        for _ in 0..members.len() * CLIENTS_PER_MEMBER {
+        for _ in 0..members.len() * clients_per_member {
             work.spawn(client().run(stop.clone()));
         }
         work.spawn(client().keep_leases(stop.clone()));
@@ -195,6 +216,22 @@ impl Run {
         }
         tokio::time::sleep(rolling::QUIET).await;
         Ok(State::Serving)
+    }
+
+    /// Damages members until `count` damages are cured, or one is not. A harmless damage does not count.
+    async fn damage(&self, count: usize) -> Outcome<State> {
+        let mut damager = Damager::new(self.seed, &self.cluster, &self.memory).await?;
+        for _ in 0..3 * count + 3 {
+            let Some(FaultRecord { kind, detail, from, healed }) = damager.next().await? else {
+                return Ok(State::Lost);
+            };
+            let (at, took) = (from as f64 / 1e6, (healed - from) as f64 / 1e6);
+            println!("  {at:>6.1} s  {kind:<28} whole after {took:.2} s  ({detail})");
+            if damager.cured == count {
+                return Ok(State::Serving);
+            }
+        }
+        fail(format!("only {} damages needed a cure, and the others were harmless", damager.cured))
     }
 
     async fn turn(&self, injector: &mut Injector, turn: &Turn) -> Outcome<State> {

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Mutex;
 use support::failure::{During, Outcome, fail};
 
+use crate::damage::tally::Cure;
 use crate::operation::{Event, Micros, Operation, Revision, Span, is_default};
 
 /// One line of the history file.
@@ -21,6 +22,7 @@ pub enum Record {
     Watch(WatchRecord),
     Hash(HashRecord),
     Fault(FaultRecord),
+    Damage(DamageRecord),
     Start(StartRecord),
     Leader(LeaderRecord),
     /// The workload was stopped.
@@ -120,6 +122,15 @@ pub struct FaultRecord {
     pub detail: String,
     pub from: Micros,
     pub healed: Micros,
+}
+
+/// Damage to a member's files was cured.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DamageRecord {
+    pub kind: String,
+    /// Further rows of the table in which this damage counts, such as "as the leader".
+    pub circumstances: Vec<String>,
+    pub cure: Cure,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,6 +8,7 @@ mod caller;
 mod check;
 mod cluster;
 mod convergence;
+mod damage;
 mod data;
 mod episode;
 mod evidence;
@@ -49,11 +50,13 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use support::failure::{During, Outcome, fail};
+use support::random::Rng;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use crate::availability::Gaps;
-use crate::cluster::Setup;
+use crate::cluster::{Program, SNAPSHOT_CATCHUP_ENTRIES, Setup};
+use crate::damage::tally::Tally;
 use crate::data::Data;
 use crate::episode::{Course, Plan};
 use crate::history::Record;
@@ -62,6 +65,15 @@ use crate::options::{Episode, KINDS, Links, Options, Quota};
 
 /// Time limit for an episode's remaining tasks to end.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(10);
+/// With this many retained entries, the first repairs of an episode refill from the cluster's first entry.
+const MANY_CATCHUP_ENTRIES: u32 = 3_000;
+
+/// The tables that sum up all episodes.
+#[derive(Default)]
+struct Tables {
+    gaps: Gaps,
+    cures: Tally,
+}
 
 fn main() -> ExitCode {
     let options = Options::parse_from(std::env::args().filter(|argument| argument != sandbox::INSIDE));
@@ -102,18 +114,21 @@ fn inside(options: Options) -> Outcome {
     addresses::create_network(slots)?;
     let episodes = options.episodes();
     println!("seed {}, {} clusters, {}", options.seed, episodes.len(), out.display());
-    let mut gaps = Gaps::default();
+    let mut tables = Tables::default();
     let mut failed = Vec::new();
     for episode in &episodes {
-        let found = run_episode(&options, episode, &out, &stop, &mut gaps)?;
+        let found = run_episode(&options, episode, &out, &stop, &mut tables)?;
         if found > 0 {
             failed.push(format!("{found} findings with seed {}", episode.seed));
         }
     }
-    if !gaps.is_empty() {
-        println!("{}", gaps.table());
+    if !tables.gaps.is_empty() {
+        println!("{}", tables.gaps.table());
     }
-    if failed.is_empty() { Ok(()) } else { fail(failed.join(", ")) }
+    if !tables.cures.is_empty() {
+        println!("{}", tables.cures.table());
+    }
+    if failed.is_empty() { tables.cures.verdict() } else { fail(failed.join(", ")) }
 }
 
 /// Runs one episode and returns the number of findings.
@@ -122,7 +137,7 @@ fn run_episode(
     episode: &Episode,
     out: &Path,
     stop: &watch::Receiver<bool>,
-    gaps: &mut Gaps,
+    tables: &mut Tables,
 ) -> Outcome<usize> {
     let programs = options.clusters[episode.cluster].clone();
     let folder = out.join(format!("seed-{}-of-{}", episode.seed, programs.len() - 1));
@@ -131,9 +146,19 @@ fn run_episode(
     }
     let repeat = repeat_command(options, episode);
     println!("== {repeat}");
+    let (has_damage, mut rng) = (episode.damages > 0, Rng::new(episode.seed));
+    // kubeadm grows a cluster from its first member. etcd 3.6 could not join a cluster that a newer member began.
+    let is_grown = rng.one_in(2) && has_damage && !programs.iter().any(Program::is_3_6);
     let plan = Plan {
         setup: Setup {
             seed: episode.seed,
+            founders: if is_grown { 1 } else { programs.len() - 1 },
+            catchup_entries: if has_damage && rng.one_in(2) {
+                MANY_CATCHUP_ENTRIES
+            } else {
+                SNAPSHOT_CATCHUP_ENTRIES
+            },
+            scrubs: has_damage,
             programs,
             with_proxy: episode.links == Links::Proxied,
             with_tls: options.with_tls,
@@ -141,9 +166,11 @@ fn run_episode(
             flags: options.flags.clone(),
         },
         course: match options.roll.is_empty() {
+            true if has_damage => Course::Damage(episode.damages),
             true => Course::Faults(episode.time),
             false => Course::Roll(options.roll.clone()),
         },
+        clients_per_member: options.clients,
         lie: options.lie,
         folder: folder.clone(),
         setting: repeat.clone(),
@@ -153,7 +180,7 @@ fn run_episode(
     let records = runtime.block_on(episode::run(plan, stop.clone()));
     // Dropping the tasks that own the member processes kills them.
     runtime.shutdown_timeout(SHUTDOWN_LIMIT);
-    let found = records.and_then(|records| check_and_report(&records, &folder, options.promise(), gaps));
+    let found = records.and_then(|records| check_and_report(&records, &folder, options.promise(), tables));
     if !matches!(found, Ok(0)) {
         println!("  history and logs: {}\n  to repeat: {repeat}", folder.display());
         println!("  to check again: chaos --check {}", folder.join("history.jsonl").display());
@@ -163,12 +190,18 @@ fn run_episode(
 }
 
 /// Checks the history, writes the report and returns the number of findings.
-fn check_and_report(records: &[Record], folder: &Path, promise: Promise, gaps: &mut Gaps) -> Outcome<usize> {
+fn check_and_report(
+    records: &[Record],
+    folder: &Path,
+    promise: Promise,
+    tables: &mut Tables,
+) -> Outcome<usize> {
     let checked = check::all(records, promise);
     let text = report::text(&checked);
     print!("{text}");
     fs::write(folder.join("report.txt"), &text).during("write the report")?;
-    gaps.add(Gaps::of(records));
+    tables.gaps.add(Gaps::of(records));
+    tables.cures.add(records);
     checked.verdict()
 }
 
@@ -182,12 +215,16 @@ fn repeat_command(options: &Options, episode: &Episode) -> String {
         false => members.len().to_string(),
     };
     let links = if episode.links == Links::Direct { "direct" } else { "proxied" };
-    let mut words = format!(
-        "chaos --seed {} --minutes {:.2} --members {members} --links {links} {}",
-        episode.seed,
-        episode.time.as_secs_f64() / 60.0,
-        options.kinds.words(),
-    );
+    let length = match episode.damages {
+        0 => format!("--minutes {:.2}", episode.time.as_secs_f64() / 60.0),
+        count => format!("--damage {count}"),
+    };
+    let kinds = options.kinds.words();
+    let mut words =
+        format!("chaos --seed {} {length} --members {members} --links {links} {kinds}", episode.seed);
+    if options.clients != Options::CLIENTS {
+        words += &format!(" --clients {}", options.clients);
+    }
     if !options.roll.is_empty() {
         let names: Vec<&str> = options.roll.iter().map(|program| program.name.as_str()).collect();
         words += &format!(" --roll {}", names.join(","));

@@ -22,17 +22,22 @@ const PAUSE: Duration = Duration::from_millis(400);
 /// Replaces the member in slot `old`. If a step times out, records a finding and skips the remaining steps.
 pub async fn replace(cluster: &Arc<Cluster>, old: usize) -> Outcome {
     let Some(new) = cluster.free_slot() else { return Ok(()) };
+    if !join(cluster, new).await? {
+        return Ok(());
+    }
+    remove(cluster, old).await
+}
+
+/// Adds a learner in the free slot `new`, starts it and promotes it. Returns whether that succeeded.
+pub async fn join(cluster: &Arc<Cluster>, new: usize) -> Outcome<bool> {
     let url = cluster.peer_url(new);
     if !add(cluster, &url).await? {
-        return Ok(());
+        return Ok(false);
     }
     let known = list(cluster).await?.unwrap_or_default();
     cluster.assign_new_member(new, &known)?;
     cluster.run(new)?;
-    if !promote(cluster, &url).await? {
-        return Ok(());
-    }
-    remove(cluster, old).await
+    promote(cluster, &url).await
 }
 
 /// Adds a learner, with retries. Returns whether that succeeded.

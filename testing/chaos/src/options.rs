@@ -1,6 +1,9 @@
 //! Command line options.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use clap::{Args, Parser, ValueEnum};
@@ -15,6 +18,8 @@ pub const KINDS: [&str; 4] = ["go", Program::GO_3_6, "ours", "released"];
 
 /// Approximate duration of one episode.
 const EPISODE: Duration = Duration::from_secs(100);
+/// Limit on the damages in one episode.
+const EPISODE_DAMAGES: usize = 17;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Links {
@@ -46,6 +51,12 @@ pub struct Options {
     /// data; --members must be sizes
     #[arg(long = "roll")]
     roll_kinds: Option<String>,
+    /// Instead of faults, damage the files of Kelson's members this many times; needs etcdutl beside etcd
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["roll_kinds", "quota"], value_parser = clap::value_parser!(u16).range(1..))]
+    damage: Option<u16>,
+    /// Clients per member
+    #[arg(long, default_value_t = Options::CLIENTS)]
+    pub clients: usize,
     /// Proxied links can be slowed (default: alternating)
     #[arg(long)]
     pub links: Option<Links>,
@@ -91,9 +102,13 @@ pub struct Episode {
     pub links: Links,
     pub quota: Quota,
     pub time: Duration,
+    /// If not 0, the episode has this many damages instead of faults.
+    pub damages: usize,
 }
 
 impl Options {
+    pub const CLIENTS: usize = 4;
+
     /// Fills in `clusters` and `roll` from the parsed flags.
     pub fn resolve(mut self) -> Outcome<Options> {
         if self.members.is_empty() {
@@ -115,6 +130,11 @@ impl Options {
         if self.quota == Some(Quota::Small) && (has_go || !self.roll.is_empty()) {
             return fail("--quota small excludes --roll and Go members, which never disarm their alarms");
         }
+        let has_kelson = |programs: &Vec<Program>| !programs.iter().all(Program::is_go);
+        ensure!(
+            self.damage.is_none() || self.clusters.iter().all(has_kelson),
+            "--damage needs a Kelson member"
+        );
         Ok(self)
     }
 
@@ -122,14 +142,18 @@ impl Options {
         if self.strict_leases { Promise::Always } else { Promise::WithinOneTerm }
     }
 
-    /// Divides the time into episodes, at least one per cluster configuration.
+    /// Divides the time or the damages into episodes, at least one per cluster configuration.
     pub fn episodes(&self) -> Vec<Episode> {
         let kinds = self.clusters.len();
         if !self.roll.is_empty() {
             return self.rolls();
         }
         let fitting = (self.time.as_secs_f64() / EPISODE.as_secs_f64()).round() as usize;
-        let count = fitting.max(kinds);
+        let damages = self.damage.map_or(0, usize::from);
+        let count = match damages {
+            0 => fitting.max(kinds),
+            _ => damages.div_ceil(EPISODE_DAMAGES).max(kinds).min(damages),
+        };
         let is_ours =
             |index: usize| self.clusters[index % kinds].iter().all(|program| program.name == "ours");
         let episode = |index: usize| Episode {
@@ -140,12 +164,13 @@ impl Options {
                 0 => Links::Direct,
                 _ => Links::Proxied,
             }),
-            quota: self.quota.unwrap_or(if index % 3 == 1 && is_ours(index) {
+            quota: self.quota.unwrap_or(if index % 3 == 1 && is_ours(index) && damages == 0 {
                 Quota::Small
             } else {
                 Quota::Default
             }),
             time: self.time / u32::try_from(count).unwrap_or(u32::MAX),
+            damages: (damages + index) / count,
         };
         (0..count).map(episode).collect()
     }
@@ -158,6 +183,7 @@ impl Options {
             links: self.links.unwrap_or(Links::Direct),
             quota: Quota::Default,
             time: self.time,
+            damages: 0,
         };
         (0..self.clusters.len()).map(episode).collect()
     }
@@ -238,10 +264,10 @@ fn size(spec: &str) -> Outcome<usize> {
 
 fn program(name: &str, path: &Path) -> Outcome<Program> {
     let path = std::fs::canonicalize(path).during(path.display())?;
-    let bytes = std::fs::read(&path).during(path.display())?;
-    // Every Go program holds this mark, for `go version`.
-    let mark = b"\xff Go buildinf:";
-    let is_go = bytes.windows(mark.len()).any(|window| window == mark);
+    // Every Go program holds this mark, for `go version`. A search in a debug build of this program takes seconds.
+    let mut grep = Command::new("grep");
+    grep.args([OsStr::new("-qaF"), OsStr::from_bytes(b"\xff Go buildinf:")]).arg(&path).env("LC_ALL", "C");
+    let is_go = grep.status().during("run grep")?.success();
     Ok(Program { name: name.to_owned(), path, uses_libc: !is_go })
 }
 
@@ -323,6 +349,16 @@ mod tests {
     }
 
     #[test]
+    fn damages_are_divided() {
+        let here = std::env::current_exe().unwrap().display().to_string();
+        let damages = |count: u32| -> Vec<usize> {
+            let options = parse(&format!("--ours {here} --damage {count}")).unwrap();
+            options.episodes().iter().map(|episode| episode.damages).collect()
+        };
+        assert_eq!([1, 3, 52].map(damages), [vec![1], vec![1, 2], vec![13; 4]]);
+    }
+
+    #[test]
     fn time_is_divided_and_links_take_turns() {
         let here = std::env::current_exe().unwrap().display().to_string();
         let options = parse(&format!("--etcd {here} --minutes 7 --seed 5")).unwrap();
@@ -336,7 +372,8 @@ mod tests {
                 cluster: 1,
                 links: Links::Direct,
                 quota: Quota::Default,
-                time: options.time / 4
+                time: options.time / 4,
+                damages: 0
             }
         );
         let short = parse(&format!("--etcd {here} --minutes 1")).unwrap();
