@@ -5,7 +5,7 @@
 //! | promise | check |
 //! |---|---|
 //! | its commands and flags exist, with their defaults | here, from the programs' help |
-//! | its output, metrics and routes are still there; its files open whole | `testing/released` |
+//! | its output, metrics and routes are still there; its files open whole; it exits on the marker of a repair | `testing/released` |
 //! | a cluster rolls from it to the new build and back, under load | `testing/chaos` |
 
 use std::collections::BTreeSet;

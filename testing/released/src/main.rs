@@ -5,6 +5,7 @@
 //! Each folder holds `etcd`, `etcdctl` and `etcdutl`.
 
 mod files;
+mod marker;
 mod output;
 mod settings;
 
@@ -23,8 +24,12 @@ struct Builds {
 /// Works in the given empty folder, and returns a summary.
 type Check = fn(&Builds, &Path) -> Outcome<String>;
 
-const CHECKS: [(&str, Check); 3] =
-    [("settings", settings::check), ("output", output::check), ("files", files::check)];
+const CHECKS: [(&str, Check); 4] = [
+    ("settings", settings::check),
+    ("output", output::check),
+    ("files", files::check),
+    ("marker", marker::check),
+];
 
 fn main() -> ExitCode {
     let folders: Vec<Programs> = std::env::args().skip(1).map(Programs::in_folder).collect();

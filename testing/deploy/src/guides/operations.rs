@@ -40,6 +40,11 @@ pub fn rolling_changes(cluster: &Cluster, guide: &Guide) -> Outcome {
 pub fn lost_member(cluster: &Cluster, guide: &Guide) -> Outcome {
     let [remove] = guide.steps("Replace a member")?;
     let [healthy, _, damaged] = &cluster.masters;
+    shred(damaged)?;
+    damaged.run("systemctl start etcd; test -d /var/lib/etcd/member/damaged/wal")?;
+    cluster.check_whole("hello")?;
+
+    damaged.run("echo ETCD_AUTO_REPAIR=false >> /etc/etcd/etcd.env")?;
     damage(damaged)?;
     healthy.wait_for("etcdctl put greeting two-left")?;
     healthy.retry_on(&remove, TOO_EARLY)?;
@@ -49,11 +54,17 @@ pub fn lost_member(cluster: &Cluster, guide: &Guide) -> Outcome {
 
     damage(damaged)?;
     replace_as_printed(damaged, healthy)?;
+    damaged.run("sed -i /^ETCD_AUTO_REPAIR=/d /etc/etcd/etcd.env")?;
     cluster.check_whole("two-left")
 }
 
+fn shred(master: &Host) -> Outcome {
+    master.run(&format!("{CRASH}; shred -n 1 -s 64K /var/lib/etcd/member/{{snap/db,wal/*.wal}}"))
+}
+
+/// Damages a member that does not repair itself.
 fn damage(master: &Host) -> Outcome {
-    master.run(&format!("{CRASH}; shred -n 1 -s 64K /var/lib/etcd/member/{{snap/db,wal/*.wal}}"))?;
+    shred(master)?;
     master.fails("systemctl start etcd", "failed")
 }
 

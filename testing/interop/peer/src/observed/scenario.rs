@@ -26,9 +26,9 @@ pub fn run(programs: &Programs) -> Outcome<Observed> {
     let folder = tempfile::tempdir()?;
     let members = ["m0", "m1", "m2"].map(|name| (name, programs, FLAGS));
     let mut life = Life { cluster: Cluster::of(folder.path(), &members)?, root: folder.path() };
-    // The logs are compared for etcd's manual recovery from the quota.
+    // The logs are compared for etcd's manual recovery from the quota and from lost data.
     for member in &mut life.cluster.members {
-        member.variable("ETCD_MAINTENANCE", "etcd");
+        member.variable("ETCD_MAINTENANCE", "etcd").variable("ETCD_AUTO_REPAIR", "false");
     }
     life.cluster.start_all()?;
     life.cluster.move_leader(1)?;
