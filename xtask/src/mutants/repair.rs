@@ -91,6 +91,17 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: history("world::repair_tests::a_lone_member_does_not_start_without_the_entries_after_a_hole"),
     },
     Mutant {
+        name: "a copy from before the compaction is restored",
+        file: "salvage/src/patch.rs",
+        from: "slot.at.revision >= floor && is_applied(slot)",
+        to: "is_applied(slot)",
+        check: Check::Test {
+            package: "salvage",
+            target: "--lib",
+            name: "tests::recovery::a_deleted_key_in_a_free_page_is_exported_and_not_revived",
+        },
+    },
+    Mutant {
         name: "a repair deposes a leader that cannot be replaced",
         file: "server/src/tasks/repair/silence.rs",
         from: "&& voters.can_elect()",
