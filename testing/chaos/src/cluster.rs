@@ -158,7 +158,8 @@ impl Cluster {
         member.flag(format!("--initial-advertise-peer-urls={}", self.peer_url(slot)));
         member.flag(format!("--initial-cluster-state={state}"));
         member.flag(format!("--initial-cluster-token=chaos-{}", self.setup.seed));
-        member.flag(format!("--snapshot-count={SNAPSHOT_COUNT}"));
+        // Each snapshot drops at least the first entry, so many retained entries need rare snapshots too.
+        member.flag(format!("--snapshot-count={}", SNAPSHOT_COUNT.max(self.setup.catchup_entries)));
         if self.setup.quota == Quota::Small {
             member.flag(format!("--quota-backend-bytes={QUOTA_BYTES}"));
         }
