@@ -145,9 +145,12 @@ pub fn for_recover(error: &salvage::Error) -> Option<String> {
             "check --data-dir and --wal-dir, and that their volumes are mounted. Otherwise restore a backup with \
              \"etcdutl snapshot restore\""
         }
+        Error::NoState(_) => "pass a snapshot of this cluster with --backup FILE",
         Error::NewerRelease(_) => "use the etcdutl of the release that wrote the file",
         Error::Backup { .. } => "pass another backup, or none",
-        Error::AuthLost => "pass a snapshot of this cluster with --backup",
+        Error::AuthLost => {
+            "pass --backup FILE with a newer snapshot of this cluster, saved after the last change to authentication"
+        }
         Error::OtherVoters(_) => {
             "if a majority of the members can run, start this one, which is then repaired from them. Otherwise stop \
              all members, and run this command with --force-new-cluster on the one with the newest data"

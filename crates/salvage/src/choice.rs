@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use apply::Command;
 use bolt::Reached;
 use bytes::Bytes;
 use disk::{Disk, OpenMode};
@@ -14,6 +13,7 @@ use raft::{Entry, Index, Term};
 use storage::snapshot::{self, Checksum};
 use storage::{Applied, Bucket, STORAGE_VERSION, Write};
 
+use crate::accounts::{LastEnabled, shows_auth_off};
 use crate::database::{Database, Root};
 use crate::error::{Error, Result};
 use crate::files;
@@ -23,7 +23,7 @@ use crate::losses::Losses;
 use crate::plan::{Options, Progress};
 use crate::report::{Report, count, show_keys};
 use crate::reproduce::{CORRECTIONS_MAX, reproduce};
-use crate::requests::{Operations, owned, request};
+use crate::requests::{Operations, owned};
 use crate::{members, patch, replay};
 
 /// The most roots in free pages that are read. Each may take as long as the whole file.
@@ -39,6 +39,10 @@ pub(crate) struct Sources<'a> {
     pub newest: Option<Image>,
     /// The pages of the newest commit.
     pub reached: Option<Reached>,
+    /// The auth revision of the newest commit, if that has authentication on.
+    pub enabled_revision: Option<u64>,
+    /// The backup, if one was given and may be needed.
+    pub backup: Option<&'a Path>,
     pub progress: &'a Progress<'a>,
 }
 
@@ -57,24 +61,43 @@ impl Sources<'_> {
             (self.log.reach(image.applied()), image.is_whole(), image.is_checked(), image.applied())
         };
         candidates.sort_by_cached_key(|candidate| Reverse(rank(&candidate.image)));
+        let enabled = self.last_enabled(&candidates, report);
         let mut has_lost_auth = false;
         for candidate in &candidates {
+            // A rejected candidate must leave nothing in the report.
+            let mut trial = report.clone();
             let state = match candidate.image.is_whole() {
-                true => self.continued(candidate, report)?,
+                true => self.continued(candidate, &mut trial)?,
                 false => {
-                    let state = self.patched(candidate, &candidates, report)?;
+                    let state = self.patched(candidate, &candidates, &mut trial)?;
                     has_lost_auth |= state.is_none();
                     state
                 }
             };
+            let Some((image, losses)) = state else { continue };
+            has_lost_auth |= enabled.rules_out(&image, self.log);
             // A log that breaks off early would pass for a state in which authentication was still off.
-            let is_too_early = |image: &Image| has_lost_auth && !image.tables.is_auth_enabled();
-            if let Some(state) = state.filter(|(image, _)| !is_too_early(image)) {
-                report.basis.clone_from(&candidate.image.name);
-                return Ok(state);
+            if !has_lost_auth || image.tables.is_auth_enabled() {
+                *report = Report { basis: candidate.image.name.clone(), ..trial };
+                return Ok((image, losses));
             }
         }
-        if has_lost_auth { Err(Error::AuthLost) } else { self.without_database(report) }
+        if has_lost_auth {
+            return Err(Error::AuthLost);
+        }
+        let (image, losses) = self.without_database(report)?;
+        if enabled.rules_out(&image, self.log) { Err(Error::AuthLost) } else { Ok((image, losses)) }
+    }
+
+    fn last_enabled(&self, candidates: &[Candidate], report: &Report) -> LastEnabled {
+        let images = candidates.iter().map(|candidate| &candidate.image);
+        let index = images.filter(|it| it.tables.is_auth_enabled()).map(|it| it.applied().index).max();
+        // Without damage, no free page is newer than the newest commit.
+        let loose = self.database.filter(|_| !report.findings.is_empty()).and_then(|database| {
+            (self.progress)("looking for older commits", 0, 0);
+            database.loose_enabled_revision(self.reached.as_ref())
+        });
+        LastEnabled { index, auth_revision: self.enabled_revision.max(loose) }
     }
 
     fn candidates(&self, report: &mut Report) -> Result<Vec<Candidate>> {
@@ -94,13 +117,13 @@ impl Sources<'_> {
         if enough.is_none() {
             candidates.extend(self.received_snapshots()?.into_iter().map(other));
         }
-        if let Some(path) = &self.options.backup {
+        if let Some(path) = self.backup {
             let image = read_backup(self.disk, path, self.progress)?;
             let is_foreign =
                 self.newest.as_ref().is_some_and(|newest| !patch::is_same_history(newest, &image));
             if is_foreign || !self.is_of_this_member(&image)? || !fits(&image, self.log) {
                 let reason = "it comes from another cluster, or from before a restore".to_owned();
-                return Err(Error::Backup { path: path.clone(), reason });
+                return Err(Error::Backup { path: path.to_owned(), reason });
             }
             report.notes.push(format!("the backup is at revision {}", count(image.revision().get())));
             candidates.push(other(image));
@@ -114,7 +137,9 @@ impl Sources<'_> {
             let total = database.raw.size_bytes();
             let tree =
                 database.read(root, name, &|done| (self.progress)("reading an older commit", done, total));
-            let image = tree.image.filter(|image| image.is_checked() || fits(image, self.log))?;
+            let image = tree
+                .image
+                .filter(|image| !image.is_blank() && (image.is_checked() || fits(image, self.log)))?;
             Some(Candidate { image, reached: Some(tree.reached), is_newest: false })
         };
         let name = "the previous commit of the database file";
@@ -236,7 +261,11 @@ impl Sources<'_> {
         let last = self.log.entries.last().map_or(Index::ZERO, |entry| entry.index);
         let entries = self.log.run_to(last);
         let Some(first) = entries.first() else {
-            return Err(Error::NoData { data_dir: self.options.paths.data_dir.clone() });
+            let paths = &self.options.paths;
+            return Err(match self.database {
+                Some(_) => Error::NoState(paths.database()),
+                None => Error::NoData { data_dir: paths.data_dir.clone() },
+            });
         };
         if !shows_auth_off(entries) {
             return Err(Error::AuthLost);
@@ -251,20 +280,13 @@ impl Sources<'_> {
         }
         report.basis = format!("an empty store and the log's entries from {} on", count(first.index.0));
         report.notes.push(
-            "no state of the database file is left, so most keys are lost without a trace: a backup is the better way"
+            "no state of the database file is left, so most keys, and all users and roles, are lost without a trace: a backup is the better way"
                 .to_owned(),
         );
         let mut losses = Losses::of_gaps(&mut image, self.log);
         losses.continue_with_gaps(&mut image, entries)?;
         Ok((image, losses))
     }
-}
-
-/// Returns whether the entries write keys, and none of them names a user or concerns authentication.
-fn shows_auth_off(entries: &[Entry]) -> bool {
-    let mut requests = entries.iter().filter_map(request);
-    entries.iter().any(|entry| !Operations::of(entry).puts.is_empty())
-        && requests.all(|it| it.caller.user.is_empty() && !matches!(it.command, Command::Auth(_)))
 }
 
 fn note_corrections(keys: &[Bytes], report: &mut Report) {

@@ -50,6 +50,8 @@ pub(crate) struct Tree {
     /// The pages with one flipped bit, and their right content.
     pub corrected: Vec<(u64, Vec<u8>)>,
     pub reached: Reached,
+    /// The auth revision, if the tree shows that authentication is on, even in a damaged page.
+    pub enabled_revision: Option<u64>,
 }
 
 struct Mapped {
@@ -107,22 +109,36 @@ impl Database {
     /// Returns the pages that were once the root of a commit, with their applied index, highest first.
     pub fn loose_roots(&self, reached: Option<&Reached>) -> Vec<(Index, u64)> {
         let mut roots = Vec::new();
-        let mut page = vec![0; self.raw.page_size() as usize];
-        self.raw.loose_leaves(reached, &mut |leaf| {
-            let offset = leaf.id * page.len() as u64;
-            if !leaf.lists_buckets || self.file.read_at(&mut page, offset).is_err() {
-                return;
-            }
-            // The bucket `meta` is inline, and a value follows its key. This avoids a walk for each of many roots.
-            let pair =
-                page.windows(CONSISTENT_INDEX.len() + 8).find_map(|it| it.strip_prefix(CONSISTENT_INDEX));
-            let index = pair.and_then(|value| value.first_chunk().copied()).map_or(0, u64::from_be_bytes);
+        self.visit_loose_roots(reached, &mut |id, page| {
+            let index = inline_value(page, CONSISTENT_INDEX).map_or(0, u64::from_be_bytes);
             if index < INDEX_MAX {
-                roots.push((Index(index), leaf.id));
+                roots.push((Index(index), id));
             }
         });
         roots.sort_unstable_by(|one, other| other.cmp(one));
         roots
+    }
+
+    /// Returns the highest auth revision among the roots outside `reached` that have authentication on.
+    pub fn loose_enabled_revision(&self, reached: Option<&Reached>) -> Option<u64> {
+        let mut highest = None;
+        self.visit_loose_roots(reached, &mut |_, page| highest = highest.max(enabled_revision(page)));
+        highest
+    }
+
+    fn visit_loose_roots(&self, reached: Option<&Reached>, visit: &mut dyn FnMut(u64, &[u8])) {
+        self.raw.loose_leaves(reached, &mut |leaf| {
+            if let Some(page) = leaf.lists_buckets.then(|| self.page(leaf.id)).flatten() {
+                visit(leaf.id, &page);
+            }
+        });
+    }
+
+    /// Returns `None` if the page cannot be read.
+    fn page(&self, id: u64) -> Option<Vec<u8>> {
+        let mut page = vec![0; self.raw.page_size() as usize];
+        let offset = id.checked_mul(page.len() as u64)?;
+        self.file.read_at(&mut page, offset).ok().map(|_| page)
     }
 
     /// Visits the records of each leaf of the `key` bucket that `reached` lacks, if all are well-formed.
@@ -151,6 +167,18 @@ impl Database {
         let is_checked = matches!(record.trust, Trust::Checked | Trust::Orphaned);
         Some(Slot { at, value, crc: crc32c(record.value), is_checked })
     }
+}
+
+/// Finds a value of the small buckets `meta` and `auth`, which are inline in a root page. A value follows its key. This
+/// needs no walk, and also works on a page whose header is lost.
+fn inline_value<const LEN: usize>(page: &[u8], key: &[u8]) -> Option<[u8; LEN]> {
+    page.windows(key.len() + LEN).find_map(|pair| pair.strip_prefix(key)?.first_chunk().copied())
+}
+
+/// Returns the auth revision of a root page that has authentication on. A lost revision counts as the highest.
+fn enabled_revision(page: &[u8]) -> Option<u64> {
+    let revision = || inline_value(page, AUTH_REVISION).map(u64::from_be_bytes).filter(|it| *it > 0);
+    (inline_value(page, AUTH_ENABLED) == Some([1])).then(|| revision().unwrap_or(u64::MAX))
 }
 
 /// Returns whether etcd or Kelson can have written this record of the `key` bucket.
@@ -221,6 +249,8 @@ struct Reader {
     open_gap: Option<(RevisionPair, Vec<u64>)>,
     bad_pages: Vec<(u64, Option<Gap>)>,
     corrected: Vec<(u64, Vec<u8>)>,
+    /// The auth revision in a damaged root page that has authentication on.
+    enabled_revision: Option<u64>,
 }
 
 impl Reader {
@@ -231,7 +261,13 @@ impl Reader {
             }
             Seen::Bucket { .. } => {}
             Seen::Corrected { page, bytes } => self.corrected.push((page.id, bytes.to_vec())),
-            Seen::Bad(page) => self.bad_page(page),
+            Seen::Bad(page) => {
+                if page.bucket.is_none() {
+                    let found = database.page(page.id).and_then(|bytes| enabled_revision(&bytes));
+                    self.enabled_revision = self.enabled_revision.max(found);
+                }
+                self.bad_page(page);
+            }
             Seen::Record { bucket, record } => match bucket_named(bucket) {
                 Some(Bucket::Key) => self.key_record(database, record),
                 Some(bucket) if matches!(record.trust, Trust::Checked | Trust::Unchecked) => {
@@ -306,14 +342,15 @@ impl Reader {
         }
         let sealed_end = self.image.sealed_revision.map(first_after);
         self.end_gap(sealed_end.filter(|end| *end > self.next()).unwrap_or(OPEN_END));
-        let Reader { mut image, records, listed, bad_pages, corrected, .. } = self;
+        let Reader { mut image, records, listed, bad_pages, corrected, enabled_revision, .. } = self;
         image.records = Arc::new(records);
         let unlisted = Bucket::ALL.into_iter().filter(|bucket| !listed.contains(bucket));
         image.broken.extend(unlisted.filter(|bucket| *bucket != Bucket::Key));
         add_missing_revisions(&mut image);
+        let intact = image.tables.is_auth_enabled().then(|| image.tables.auth_revision().unwrap_or(u64::MAX));
         let has_position = image.applied().index > Index::ZERO || image.records.is_empty();
         let image = (has_position && !image.broken.contains(&Bucket::Meta)).then_some(image);
-        Tree { image, bad_pages, corrected, reached }
+        Tree { image, bad_pages, corrected, reached, enabled_revision: enabled_revision.max(intact) }
     }
 }
 

@@ -23,6 +23,8 @@ pub enum Error {
     NoData {
         data_dir: PathBuf,
     },
+    /// This database file holds no usable state, and the log no entry.
+    NoState(PathBuf),
     /// The database file has this storage version, which is newer than this release.
     NewerRelease(String),
     /// The backup cannot be used, for this reason.
@@ -30,7 +32,7 @@ pub enum Error {
         path: PathBuf,
         reason: String,
     },
-    /// Users or roles are lost, and authentication may be enabled.
+    /// Authentication is or may be on, and no source gives a state that keeps it on with its users and roles.
     AuthLost,
     /// The cluster has these other voters. The list is empty if the list of members is lost.
     OtherVoters(Vec<String>),
@@ -81,12 +83,15 @@ impl fmt::Display for Error {
             Error::NoData { data_dir } => {
                 write!(f, "{} has no database file and no log with readable data", data_dir.display())
             }
+            Error::NoState(path) => {
+                write!(f, "{} has no usable state, and there is no log with readable data", path.display())
+            }
             Error::NewerRelease(version) => {
                 write!(f, "the database file has storage version {version}, which this release cannot read")
             }
             Error::Backup { path, reason } => write!(f, "cannot use the backup {}: {reason}", path.display()),
             Error::AuthLost => {
-                f.write_str("users or roles are lost, and a recovery would change or turn off authentication")
+                f.write_str("users, roles or the enabling of authentication are lost, so a recovery could turn authentication off or change it")
             }
             Error::OtherVoters(names) if names.is_empty() => {
                 f.write_str("the list of members is lost, so this member may have had other voters")

@@ -76,6 +76,10 @@ impl Tables {
         self.get(Bucket::Auth, AUTH_ENABLED).is_some_and(|value| value[..] == [1])
     }
 
+    pub fn auth_revision(&self) -> Option<u64> {
+        self.get(Bucket::Auth, AUTH_REVISION)?.first_chunk().copied().map(u64::from_be_bytes)
+    }
+
     pub fn applied(&self) -> Applied {
         let number = |key| self.get(Bucket::Meta, key).and_then(|value| value.first_chunk().copied());
         let [index, term] = [CONSISTENT_INDEX, TERM].map(|key| number(key).map_or(0, u64::from_be_bytes));
@@ -123,6 +127,11 @@ impl Image {
 
     pub fn applied(&self) -> Applied {
         self.tables.applied()
+    }
+
+    /// Returns whether no entry was applied, as in the file that a failed start creates in place of a missing one.
+    pub fn is_blank(&self) -> bool {
+        self.applied().index == Index::ZERO && self.records.is_empty()
     }
 
     pub fn is_whole(&self) -> bool {

@@ -33,13 +33,25 @@ const OLD_NAMES: [&str; 3] = [wal::DAMAGED_DIR, "lost-data", "revision-times"];
 
 /// Returns a directory for the old files that no earlier recovery has used.
 pub(crate) fn vacant_name(disk: &dyn Disk, paths: &Paths) -> Result<PathBuf> {
-    let mut path = paths.data_dir.join(KEPT);
-    let mut number = 1;
-    while exists(disk, &path)? {
-        number += 1;
-        path = paths.data_dir.join(format!("{KEPT}.{number}"));
+    Ok(kept_name(paths, earlier_count(disk, paths)? + 1))
+}
+
+/// Returns the directory with the old files of the latest recovery, if there is one.
+pub(crate) fn last_kept(disk: &dyn Disk, paths: &Paths) -> Result<Option<PathBuf>> {
+    let count = earlier_count(disk, paths)?;
+    Ok((count > 0).then(|| kept_name(paths, count)))
+}
+
+fn earlier_count(disk: &dyn Disk, paths: &Paths) -> Result<u64> {
+    let mut count = 0;
+    while exists(disk, &kept_name(paths, count + 1))? {
+        count += 1;
     }
-    Ok(path)
+    Ok(count)
+}
+
+fn kept_name(paths: &Paths, number: u64) -> PathBuf {
+    paths.data_dir.join(if number == 1 { KEPT.to_owned() } else { format!("{KEPT}.{number}") })
 }
 
 /// Calls `build` to create the new files in a directory, and exchanges the old ones for them.

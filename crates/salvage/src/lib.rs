@@ -7,6 +7,7 @@
 //! 2. `choice` looks for an intact `image` of the database that the log continues, and `replay` applies the entries.
 //! 3. Otherwise `patch` and `reproduce` fill the gaps of a damaged image, from copies and from the log.
 //! 4. `losses` names the keys that the remaining gaps concern, and withholds their outdated values.
+//! 5. `accounts` rejects a state that would turn authentication off.
 //!
 //! [`Plan::carry_out`] then writes new files (`result`, `export`) and puts them in place (`install`).
 //!
@@ -14,6 +15,7 @@
 //! in each of up to three images.
 //! The crate is a core: it reaches files only through the traits of `disk`.
 
+mod accounts;
 mod choice;
 mod correct;
 mod database;

@@ -22,7 +22,7 @@ use crate::losses::Losses;
 use crate::members::Identity;
 use crate::report::{Report, count, show_revisions};
 use crate::requests::{command, owned};
-use crate::{export, install, result};
+use crate::{accounts, export, install, result};
 
 /// How far the revision and the log index are raised. A disk that ignores syncs may have lost later writes without a
 /// trace, and clients must never see one of their revisions again.
@@ -87,6 +87,7 @@ pub fn plan(disk: &Arc<dyn Disk>, options: &Options, progress: &Progress<'_>) ->
     let log = Log::read(&**disk, &paths.wal_dir)?;
     let mut report = Report::default();
     let tree = read_newest(database.as_ref(), paths, &mut report, progress)?;
+    let enabled_revision = tree.as_ref().and_then(|tree| tree.enabled_revision);
     let (newest, reached) = tree.map_or((None, None), |tree| (tree.image, Some(tree.reached)));
     examine_log(&**disk, paths, &log, newest.as_ref(), &mut report)?;
     examine_marks(&**disk, paths, &mut report)?;
@@ -96,8 +97,22 @@ pub fn plan(disk: &Arc<dyn Disk>, options: &Options, progress: &Progress<'_>) ->
     let end = log.end.max(applied.index).max(Index(seal.map_or(0, |seal| seal.position.applied_index)));
     let known_revision = newest.as_ref().map_or(0, |image| image.revision().get());
     let known_revision = known_revision.max(seal.map_or(0, |seal| seal.position.revision));
-    let sources =
-        Sources { disk: &**disk, options, log: &log, database: database.as_ref(), newest, reached, progress };
+    let may_need_backup = !report.findings.is_empty() || options.others == Others::Remove;
+    let backup = options.backup.as_deref().filter(|_| may_need_backup);
+    if options.backup.is_some() && !may_need_backup {
+        report.notes.push(explain_unused_backup(&**disk, paths)?);
+    }
+    let sources = Sources {
+        disk: &**disk,
+        options,
+        log: &log,
+        database: database.as_ref(),
+        newest,
+        reached,
+        enabled_revision,
+        backup,
+        progress,
+    };
     let (mut image, mut losses) = sources.best_state(&mut report)?;
     drop(sources);
     if let Some(database) = database.as_ref().filter(|_| report.findings.is_empty()) {
@@ -110,6 +125,7 @@ pub fn plan(disk: &Arc<dyn Disk>, options: &Options, progress: &Progress<'_>) ->
     if report.findings.is_empty() && options.others == Others::Refuse {
         return Ok(Diagnosis::Intact(Box::new(report)));
     }
+    accounts::note_lost_changes(&image, &log, &mut report);
     let identity = Identity::settle(options, &log, &mut image, &mut report.notes)?;
     report.new_revision = raised_revision(&image, &log, known_revision)?;
     report.kept_in = install::vacant_name(&**disk, paths)?;
@@ -147,6 +163,22 @@ impl Plan {
             export::write(self, staging)
         })
     }
+}
+
+/// Returns the note for a backup that is not needed. The operator may want it for what an earlier recovery has lost.
+fn explain_unused_backup(disk: &dyn Disk, paths: &Paths) -> Result<String> {
+    let note = "the backup was not used, because it only replaces damaged data";
+    let Some(kept) = install::last_kept(disk, paths)? else { return Ok(note.to_owned()) };
+    let (member, kept) = (paths.member_dir(), kept.display());
+    let log_step = match paths.wal_dir == Paths::of(&paths.data_dir).wal_dir {
+        true => String::new(),
+        false => format!(" replace the files in {} with those in {kept}/wal,", paths.wal_dir.display()),
+    };
+    let member = member.display();
+    Ok(format!(
+        "{note}. To redo the last recovery with it, which loses all writes since then: move {member} away, run \
+         cp -a {kept} {member},{log_step} and repeat this command"
+    ))
 }
 
 /// Takes the locks that a running member holds on its log, and that keep a second recovery out.
@@ -187,7 +219,11 @@ fn read_newest(
         findings.push(format!("meta page {} of {file} is damaged", commit.meta_page()));
     }
     let report_progress = |done| progress("reading the database file", done, size_bytes);
-    let tree = database.read(Root::Commit(commit), "the database file".to_owned(), &report_progress);
+    let mut tree = database.read(Root::Commit(commit), "the database file".to_owned(), &report_progress);
+    if tree.image.take_if(|image| image.is_blank()).is_some() {
+        findings.push(format!("{file} has applied no log entry, so it counts as missing"));
+        return Ok(Some(tree));
+    }
     for (page, _) in &tree.corrected {
         findings.push(format!("page {page} of {file} has one flipped bit, which its checksum corrects"));
     }
@@ -239,8 +275,7 @@ fn examine_log(
     let findings = &mut report.findings;
     let known = findings.len();
     if log.segments.is_empty() {
-        findings.push(format!("{} holds no log", paths.short(&paths.wal_dir)));
-        report.notes.push("if the member runs with --wal-dir, stop here, and pass the same flag".to_owned());
+        findings.push(format!("{} holds no log, so the log counts as lost", paths.short(&paths.wal_dir)));
         return Ok(());
     }
     let name = |segment: wal::SegmentName| paths.short(&segment.path_in(&paths.wal_dir));
@@ -321,6 +356,7 @@ fn describe(image: &Image, live: &Live, losses: &Losses, log: &Log, end: Index, 
     report.keys.clone_from(&losses.keys);
     let unnamed = || live.iter().filter(|(key, _)| !losses.keys.contains_key(*key));
     report.doubtful_keys = unnamed().filter(|(key, _)| losses.doubtful.contains(*key)).count() as u64;
+    report.kept_keys = live.len() as u64;
     report.whole_keys = unnamed().count() as u64 - report.doubtful_keys;
     report.unchecked_keys = unnamed().filter(|(_, at)| !image.records[**at].is_checked).count() as u64;
     let applied = image.applied().index;

@@ -63,6 +63,8 @@ pub struct Report {
     /// The number of lost records that a later record of the same key has replaced.
     pub replaced: u64,
     pub keys: BTreeMap<Bytes, Fate>,
+    /// The number of keys in the recovered state.
+    pub kept_keys: u64,
     /// The number of keys whose value is the last one up to `revision`.
     pub whole_keys: u64,
     /// The number of keys that no source names, but that a lost revision may have changed or deleted.
@@ -104,6 +106,7 @@ impl Report {
             ("restoredFromCopies", Json::Uint(self.restored_from_copies)),
             ("replaced", Json::Uint(self.replaced)),
             ("keys", Json::Array(self.keys.iter().map(key).collect())),
+            ("keptKeys", Json::Uint(self.kept_keys)),
             ("wholeKeys", Json::Uint(self.whole_keys)),
             ("doubtfulKeys", Json::Uint(self.doubtful_keys)),
             ("uncheckedKeys", Json::Uint(self.unchecked_keys)),
@@ -198,8 +201,15 @@ impl Report {
                 counted(self.exported_entries, "log entry", "log entries"),
             ));
         }
-        let whole = counted(self.whole_keys, "key is", "keys are");
-        lines.push(format!("{whole} whole. The old files will be kept in {}.", self.kept_in.display()));
+        let outdated = match self.kept_keys.saturating_sub(self.whole_keys) {
+            _ if self.unreadable_entries > 0 && self.kept_keys > 0 => {
+                ", of which any may be outdated".to_owned()
+            }
+            0 => String::new(),
+            number => format!(", of which {} may be outdated", count(number)),
+        };
+        let kept = counted(self.kept_keys, "key is", "keys are");
+        lines.push(format!("{kept} kept{outdated}. The old files will be in {}.", self.kept_in.display()));
         lines
     }
 }

@@ -69,11 +69,14 @@ fn run(invocation: Invocation) -> Outcome {
         );
         return conclude("finished", text, None);
     }
+    require_wal_dir(&options.paths, !flags.bytes("wal-dir").is_empty())?;
     let plan = match with_progress(|progress| salvage::plan(&disk, &options, progress)).map_err(failed)? {
         Diagnosis::Damaged(plan) => plan,
         Diagnosis::Intact(report) => {
             let dir = options.paths.data_dir.display();
-            let text = format!("No damage was found in {dir}, and nothing was changed. {}", report.summary());
+            let notes: String = report.notes.iter().map(|note| format!("\n  {note}")).collect();
+            let text =
+                format!("No damage was found in {dir}, and nothing was changed. {}{notes}", report.summary());
             return conclude("intact", text, Some(&report));
         }
     };
@@ -114,6 +117,26 @@ fn options(flags: &Flags) -> Result<Options, Exit> {
         others: if flags.bool("force-new-cluster") { Others::Remove } else { Others::Refuse },
         name: Some(flags.text("name")).filter(|name| !name.is_empty()),
     })
+}
+
+/// Fails if the log's directory does not exist: a forgotten or mistyped `--wal-dir` must not pass for a lost log.
+/// Passing the default path as `--wal-dir` confirms the loss.
+fn require_wal_dir(paths: &Paths, is_given: bool) -> Outcome {
+    let is_confirmed = is_given && paths.wal_dir == Paths::of(&paths.data_dir).wal_dir;
+    // Reading the log reports any other error.
+    if is_confirmed || paths.wal_dir.try_exists().unwrap_or(true) {
+        return Ok(());
+    }
+    let dir = paths.wal_dir.display();
+    let (check, alternative) = match is_given {
+        true => ("check --wal-dir", ""),
+        false => ("pass --wal-dir DIR if the member has one", " (or pass --wal-dir with that path)"),
+    };
+    let hint = format!(
+        "{check}, and check that the volumes are mounted. If the log is really lost, create the empty directory \
+         {dir}{alternative}, and run the command again"
+    );
+    Err(Exit::error(format!("nothing was changed: {dir} does not exist")).with_hint(Some(hint)))
 }
 
 /// Runs `work`, and shows the progress of each of its tasks.

@@ -63,6 +63,12 @@ fn next_step(report: &Report, data_dir: &Path, wal_dir: Option<&Path>) -> String
     let recover = format!("etcdutl recover --data-dir {}{wal_flag}", data_dir.display());
     let start = "start the member while a majority of the voters runs without it, and it repairs itself";
     let step = match report.voters {
+        _ if report.is_waiting_with_data => {
+            return format!(
+                "{start}. If no such majority is left, prefer an undamaged member to rebuild the cluster from. \
+                 Otherwise see what this one still holds: run {recover} --force-new-cluster --dry-run"
+            );
+        }
         _ if report.is_repairing => {
             return format!("{start}. Do not rebuild a cluster from it: it lacks data");
         }
@@ -156,6 +162,8 @@ mod tests {
         assert_eq!(of(Some(1)), "run etcdutl recover --data-dir /d --wal-dir /w");
         assert!(of(Some(2)).contains("--force-new-cluster") && of(Some(3)).starts_with("start the member"));
         assert!(of(None).contains("repairs itself. Otherwise run etcdutl recover"));
+        let waiting = Report { is_repairing: true, is_waiting_with_data: true, ..Report::default() };
+        assert!(step(waiting).ends_with("--wal-dir /w --force-new-cluster --dry-run"));
         assert!(
             !step(Report { is_repairing: true, voters: Some(1), ..Report::default() }).contains("recover")
         );

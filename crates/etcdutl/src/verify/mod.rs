@@ -8,7 +8,7 @@ mod tests;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-use disk::Disk;
+use disk::{Disk, OpenMode};
 use golang::system_error;
 use membership::{ClusterId, MemberId};
 use raft::{Index, Term};
@@ -34,6 +34,8 @@ pub struct Report {
     pub unchecked_values: u64,
     /// Whether a repair from the other members is unfinished.
     pub is_repairing: bool,
+    /// Whether that repair still waits for the other members, so that the member's own data is in place.
+    pub is_waiting_with_data: bool,
     /// Whether the log's directory holds no segment.
     pub lacks_log: bool,
     /// Each text names a file and a place, but no key.
@@ -91,6 +93,7 @@ pub fn data_dir(disk: &dyn Disk, dir: &Path, wal_dir: &Path) -> Result<Report, V
     report.is_repairing = disk.exists(&wal_dir.join(wal::REPAIR_MARKER)).unwrap_or(false);
     log::check(disk, wal_dir, intact.as_ref(), &db_path, &mut report)?;
     if report.is_repairing {
+        report.is_waiting_with_data = is_waiting_with_data(disk, wal_dir);
         return Ok(report);
     }
     if report.lacks_log && opened.is_none() {
@@ -103,6 +106,17 @@ pub fn data_dir(disk: &dyn Disk, dir: &Path, wal_dir: &Path) -> Result<Report, V
         report.damage.push(format!("{} is missing", db_path.display()));
     }
     Ok(report)
+}
+
+/// Returns whether the repair's marker shows a member that had data, and has not moved its files yet. The server's
+/// `state/repair/marker.rs` writes the marker, as compact JSON.
+fn is_waiting_with_data(disk: &dyn Disk, wal_dir: &Path) -> bool {
+    const MARKER_BYTES_MAX: usize = 1 << 20;
+    let (path, mut bytes) = (wal_dir.join(wal::REPAIR_MARKER).join("repair.json"), vec![0; MARKER_BYTES_MAX]);
+    let read = disk.open(&path, OpenMode::ReadOnly).and_then(|file| file.read_at(&mut bytes, 0));
+    let text = String::from_utf8_lossy(&bytes[..read.unwrap_or(0)]);
+    let is_before_move = text.contains(r#""step":"silent""#) || text.contains(r#""step":"clearing""#);
+    is_before_move && text.contains(r#""holds-data":true"#)
 }
 
 /// Checks a snapshot, or a copy of a database file.

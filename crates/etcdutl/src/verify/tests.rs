@@ -137,6 +137,14 @@ fn missing_files_are_damage_unless_a_repair_is_unfinished() {
     disk.create_dir_all(&Path::new(WAL).join(wal::REPAIR_MARKER)).unwrap();
     let report = verify(&disk).unwrap();
     assert!(report.is_repairing && report.damage.is_empty(), "{report:?}");
+    assert!(!report.is_waiting_with_data);
+    for (holds_data, step, expected) in
+        [(true, "silent", true), (false, "silent", false), (true, "refilling", false)]
+    {
+        let marker = format!(r#"{{"holds-data":{holds_data},"step":"{step}"}}"#);
+        disk.write(&Path::new(WAL).join(wal::REPAIR_MARKER).join("repair.json"), marker.as_bytes()).unwrap();
+        assert_eq!(verify(&disk).unwrap().is_waiting_with_data, expected, "{marker}");
+    }
 }
 
 #[test]

@@ -15,7 +15,7 @@ use proto::etcdserverpb::{
 };
 use storage::Bucket;
 
-use super::member::{Dir, IDS, Member, Writer, options, paths, put_request, update};
+use super::member::{Dir, IDS, Member, PAGE_BYTES, Writer, options, paths, put_request, update};
 use crate::{Diagnosis, Error, Fate, Options, Others, Report};
 
 const BOTH: [Writer; 2] = [Writer::Kelson, Writer::Etcd];
@@ -31,6 +31,29 @@ fn base64(text: &str) -> String {
 fn with_backup(dir: &Dir, backup: &[u8]) -> Options {
     dir.disk.write(Path::new("/backup"), backup).unwrap();
     Options { backup: Some("/backup".into()), ..options() }
+}
+
+fn enable_auth(member: &mut Member) {
+    for name in ["root", "alice", "bob"] {
+        let hashed_password = "aGFz".repeat(40);
+        let user = AuthUserAddRequest { name: name.into(), hashed_password, ..Default::default() };
+        member.propose(Command::Auth(user.into()));
+    }
+    member.propose(Command::Auth(AuthRoleAddRequest { name: "root".into() }.into()));
+    member
+        .propose(Command::Auth(AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() }.into()));
+    member.propose(Command::Auth(AuthEnableRequest {}.into()));
+    member.caller = Caller { user: "root".into(), auth_revision: 100 };
+}
+
+/// Zeroes the log record that contains `text`.
+fn punch_hole(dir: &Dir, text: &str) {
+    let (segment, offset) = dir.locate_in_log(text);
+    dir.change(&segment, |bytes| bytes[offset - 20..offset + 30].fill(0));
+}
+
+fn is_auth_on(dir: &Dir) -> bool {
+    storage::pairs(&dir.open().begin_read(), Bucket::Auth).unwrap().contains(&(b"authEnabled", &[1]))
 }
 
 /// Returns a directory with 40 keys, whose log has none of them.
@@ -254,6 +277,7 @@ fn the_log_continues_a_backup_but_not_a_foreign_one() {
     let backup = member.database();
     member.fill("after", 5);
     let dir = member.stop();
+    dir.zero_page(dir.locate("after2-").0);
     let mut stranger = Member::new(Writer::Kelson);
     stranger.fill("x", 12);
     let refused = dir.recover_with(&with_backup(&dir, &stranger.database()));
@@ -326,16 +350,7 @@ fn lost_meta_pages_and_a_lost_log_cost_nothing() {
 #[test]
 fn lost_users_stop_the_recovery_unless_a_backup_has_them() {
     let mut member = Member::new(Writer::Kelson);
-    for name in ["root", "alice", "bob"] {
-        let hashed_password = "aGFz".repeat(40);
-        let user = AuthUserAddRequest { name: name.into(), hashed_password, ..Default::default() };
-        member.propose(Command::Auth(user.into()));
-    }
-    member.propose(Command::Auth(AuthRoleAddRequest { name: "root".into() }.into()));
-    member
-        .propose(Command::Auth(AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() }.into()));
-    member.propose(Command::Auth(AuthEnableRequest {}.into()));
-    member.caller = Caller { user: "root".into(), auth_revision: 100 };
+    enable_auth(&mut member);
     let backup = member.database();
     member.purge();
     member.fill("k", 3);
@@ -346,7 +361,124 @@ fn lost_users_stop_the_recovery_unless_a_backup_has_them() {
     assert_eq!(dir.stored(), dir.keys);
     let tx = dir.open().begin_read();
     assert_eq!(storage::pairs(&tx, Bucket::AuthUsers).unwrap().len(), 3);
-    assert!(storage::pairs(&tx, Bucket::Auth).unwrap().contains(&(b"authEnabled", &[1])));
+    assert!(is_auth_on(&dir));
+}
+
+#[test]
+fn entries_after_a_hole_keep_authentication_from_being_turned_off() {
+    // Either the entry that enables authentication is readable, or only a user's later write.
+    for is_enabling_lost in [false, true] {
+        let mut member = Member::new(Writer::Kelson);
+        member.fill("k", 5);
+        let early = member.database();
+        member.fill("hole", 3);
+        enable_auth(&mut member);
+        let late = member.database();
+        if is_enabling_lost {
+            member.purge();
+            member.fill("later", 2);
+        }
+        let dir = member.stop();
+        dir.disk.remove_file(&paths().database()).unwrap();
+        if !is_enabling_lost {
+            punch_hole(&dir, "hole0-");
+        }
+        assert!(matches!(dir.recover_with(&options()), Err(Error::AuthLost)));
+        assert!(matches!(dir.recover_with(&with_backup(&dir, &early)), Err(Error::AuthLost)));
+        dir.recover_with(&with_backup(&dir, &late)).unwrap();
+        assert!(is_auth_on(&dir));
+    }
+}
+
+#[test]
+fn a_damaged_root_page_keeps_authentication_from_being_turned_off() {
+    for writer in BOTH {
+        let mut member = Member::new(writer);
+        member.fill("k", 5);
+        let early = member.database();
+        enable_auth(&mut member);
+        let dir = member.stop();
+        dir.disk.remove_dir_all(&paths().wal_dir).unwrap();
+        let root = dir.root_page();
+        dir.change(&paths().database(), |bytes| bytes[root * PAGE_BYTES..][..16].fill(0));
+        assert!(matches!(dir.recover_with(&options()), Err(Error::AuthLost)));
+        assert!(matches!(dir.recover_with(&with_backup(&dir, &early)), Err(Error::AuthLost)));
+
+        // Now no source shows that authentication was on.
+        dir.zero_page(root);
+        let report = dir.recover().to_string();
+        assert!(report.contains("may be lost. Authentication will be OFF"), "{report}");
+    }
+}
+
+#[test]
+fn a_certificate_name_does_not_stop_the_recovery_and_a_lost_role_is_reported() {
+    let mut member = Member::new(Writer::Etcd);
+    member.caller = Caller { user: "kube-apiserver".into(), auth_revision: 1 };
+    member.fill("k", 8);
+    member.propose(Command::Auth(AuthRoleAddRequest { name: "reader".into() }.into()));
+    let dir = member.stop();
+    dir.disk.remove_file(&paths().database()).unwrap();
+    punch_hole(&dir, "k3-");
+    let report = dir.recover().to_string();
+    assert!(report.contains("passwords after log entry 4 are lost"), "{report}");
+    assert!(report.contains("3 keys are kept, of which any may be outdated"), "{report}");
+}
+
+#[test]
+fn the_empty_file_of_a_failed_start_counts_as_missing() {
+    let mut member = Member::new(Writer::Kelson);
+    member.fill("k", 10);
+    let backup = member.database();
+    member.fill("later", 5);
+    let dir = member.stop();
+    punch_hole(&dir, "k3-");
+    dir.disk.remove_file(&paths().database()).unwrap();
+    let file = dir.disk.open(&paths().database(), OpenMode::Create).unwrap();
+    let db = bolt::Db::open(
+        file,
+        bolt::Options { layout: bolt::Layout::Flat, reserve_bytes: 1 << 24, ..Default::default() },
+    )
+    .unwrap();
+    let mut tx = db.begin_write().unwrap();
+    storage::Buckets::open(&mut tx).unwrap();
+    tx.commit().unwrap();
+    drop(db);
+    let report = dir.recover_with(&with_backup(&dir, &backup)).unwrap().unwrap();
+    assert!(report.findings[0].ends_with("counts as missing"), "{report}");
+    assert_eq!(dir.stored(), dir.keys);
+}
+
+#[test]
+fn a_backup_after_a_lossy_recovery_is_explained_and_the_recovery_can_be_redone() {
+    let mut member = Member::new(Writer::Kelson);
+    member.fill("k", 40);
+    let backup = member.database();
+    member.purge();
+    let dir = member.stop();
+    dir.zero_free_pages();
+    dir.zero_page(dir.locate("k20-").0);
+    let report = dir.recover();
+    let kept = format!("{} keys are kept, of which {} may be", dir.stored().len(), report.doubtful_keys);
+    assert!(dir.stored() != dir.keys && report.to_string().contains(&kept), "{report}");
+    let (disk, options): (Arc<dyn Disk>, _) = (Arc::new(dir.disk.clone()), with_backup(&dir, &backup));
+    let Ok(Diagnosis::Intact(report)) = crate::plan(&disk, &options, &|_, _, _| {}) else {
+        panic!("the result is not intact")
+    };
+    assert!(report.notes[0].starts_with("the backup was not used"));
+    assert!(report.notes[0].contains("cp -a /data/member.before-recover /data/member,"));
+    disk.rename(&paths().member_dir(), Path::new("/data/away")).unwrap();
+    disk.rename(Path::new("/data/member.before-recover"), &paths().member_dir()).unwrap();
+    dir.recover_with(&options).unwrap();
+    assert_eq!(dir.stored(), dir.keys);
+}
+
+#[test]
+fn a_file_without_a_state_is_not_called_missing() {
+    let dir = purged(Writer::Etcd);
+    dir.disk.remove_dir_all(&paths().wal_dir).unwrap();
+    dir.change(&paths().database(), |bytes| bytes.fill(0));
+    assert!(matches!(dir.recover_with(&options()), Err(Error::NoState(_))));
 }
 
 #[test]
