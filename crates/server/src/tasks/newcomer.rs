@@ -17,7 +17,8 @@ use crate::state::inputs::RaftInput;
 use crate::state::lost_data::Loss;
 use crate::state::shared::{Consensus, Local};
 
-const ASK_LIMIT: Duration = Duration::from_secs(1);
+/// Generous, because a new cluster cannot elect a leader without the answers, however slow its machines are.
+const ASK_LIMIT: Duration = Duration::from_secs(10);
 
 pub async fn ask_peers(local: Arc<Local>, consensus: Arc<Consensus>) {
     let mut seen = BTreeSet::from([local.member_id]);
