@@ -231,7 +231,7 @@ fn restore_is_not_repaired(site: &Site) -> Outcome {
 
     fs::remove_dir_all(c.wal_dir())?;
     c.start()?;
-    let help = c.exits(&["a repair would undo that restore"])?;
+    let help = c.exits(&["that no leader has continued", "a lone member would start empty"])?;
     let files = remedy::command(&help, "move /")?.trim_start_matches("move ").split(' ').next();
     fs::rename(files.unwrap_or_default(), c.dir.join("away"))?;
     c.start()?;

@@ -35,7 +35,8 @@ pub fn damage(cluster: &Cluster<'_>, name: &str) -> Outcome {
     let mut bytes = Vec::new();
     (&file).take(1 << 20).read_to_end(&mut bytes)?;
     for (at, _) in (0..).zip(bytes.windows(VALUE.len())).filter(|(_, part)| *part == VALUE.as_bytes()) {
-        file.write_all_at(b"W", at)?;
+        // More than one bit, which a start would correct.
+        file.write_all_at(b"WR", at)?;
     }
     Ok(())
 }
