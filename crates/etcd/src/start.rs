@@ -103,7 +103,10 @@ async fn run_member(mut settings: Settings, immediate_exit: ImmediateExit) -> En
         logging::fatal_error("listener failed", &system_error::reason(&error), advice::CHECK_LIMITS);
     }
     let (is_ready, ready) = oneshot::channel::<()>();
+    let (has_metrics, metrics_served) = oneshot::channel::<()>();
     let serves_when_ready = async move {
+        // This future is first polled once the metrics listeners are served.
+        drop(has_metrics);
         // The sender is dropped only if the member stops before it is ready; the listeners then stop too.
         let _ = ready.await;
     };
@@ -113,7 +116,7 @@ async fn run_member(mut settings: Settings, immediate_exit: ImmediateExit) -> En
 
     // Until the member is ready, a signal ends the process immediately, without a leadership transfer.
     tokio::select! {
-        _ = async { tokio::join!(member.ready(), wait_for_earlier_peers(&server, data)) } => {}
+        _ = async { tokio::join!(member.ready(), wait_for_earlier_peers(&server, data), metrics_served) } => {}
         served = &mut clients => ended_early(served),
     }
     // Do not announce readiness if the member has failed in the meantime.

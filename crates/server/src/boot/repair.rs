@@ -97,7 +97,8 @@ impl Dir<'_> {
 
     /// Starts the member from its own files, if they have come back whole, as when a copy or a mount was late.
     fn restart_if_whole(&self, marker: &Marker) -> Option<Booted> {
-        let booted = (marker.is_from_start && self.has_log()).then(|| self.restart())?.ok()?;
+        // A start alone is no proof: it accepts a log that ends too early once etcd has touched the database file.
+        let booted = (marker.is_from_start && self.remains().is_log_intact).then(|| self.restart())?.ok()?;
         let is_same = (booted.member_id, booted.cluster_id) == (marker.member_id, marker.cluster_id);
         (is_same && booted.hard_state.commit >= marker.commit.max(Index(1))).then_some(booted)
     }
