@@ -22,6 +22,8 @@ pub struct Command {
     pub subcommands: &'static [&'static Command],
     /// Subcommands and `--flags` that do not exist here, each with the command to use instead.
     pub moved: &'static [(&'static str, &'static str)],
+    /// Whether only the full name selects the command. A command that etcd lacks must not make an abbreviation ambiguous.
+    pub needs_full_name: bool,
     pub run: Option<Run>,
     /// Only the root command's value is used.
     pub style: Style,
@@ -88,6 +90,7 @@ impl Command {
         args: Args::Any,
         subcommands: &[],
         moved: &[],
+        needs_full_name: false,
         run: None,
         style: Style {
             help: HelpText::Full { footer: "" },

@@ -127,7 +127,10 @@ fn subcommand(command: &Command, name: &[u8]) -> Option<&'static Command> {
     if exact.is_some() {
         return exact.copied();
     }
-    let mut beginning = command.subcommands.iter().filter(|sub| sub.name.as_bytes().starts_with(name));
+    let mut beginning = command
+        .subcommands
+        .iter()
+        .filter(|sub| !sub.needs_full_name && sub.name.as_bytes().starts_with(name));
     match (beginning.next(), beginning.next()) {
         (Some(only), None) => Some(only),
         _ => None,

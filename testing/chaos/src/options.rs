@@ -350,9 +350,10 @@ mod tests {
 
     #[test]
     fn damages_are_divided() {
-        let here = std::env::current_exe().unwrap().display().to_string();
+        // The test's own program would count as Go's, because it holds Go's mark.
+        let ours = "/bin/sh";
         let damages = |count: u32| -> Vec<usize> {
-            let options = parse(&format!("--ours {here} --damage {count}")).unwrap();
+            let options = parse(&format!("--ours {ours} --damage {count}")).unwrap();
             options.episodes().iter().map(|episode| episode.damages).collect()
         };
         assert_eq!([1, 3, 52].map(damages), [vec![1], vec![1, 2], vec![13; 4]]);

@@ -36,6 +36,7 @@ pub static RECOVER: Command = Command {
         ),
     ],
     args: Args::Exactly(0),
+    needs_full_name: true,
     run: Some(run),
     ..Command::EMPTY
 };

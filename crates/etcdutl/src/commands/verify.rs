@@ -20,6 +20,7 @@ pub static VERIFY: Command = Command {
         Flag::text("data-dir", "", "Path to the data directory of a stopped member"),
         Flag::text("wal-dir", "", "Path to the member's write-ahead log (default: inside --data-dir)"),
     ],
+    needs_full_name: true,
     run: Some(run),
     ..Command::EMPTY
 };
