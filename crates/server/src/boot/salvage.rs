@@ -7,6 +7,10 @@ use super::{BootError, Dir, Result};
 impl Dir<'_> {
     /// Returns whether a file was changed, so that the start is worth another try.
     pub(super) fn salvage(&self) -> Result<bool> {
+        // The salvage may map the database file, and an unreadable page would then end the process again.
+        if self.has_unreadable_page() {
+            return Ok(false);
+        }
         let copies = self.config.damaged_dir();
         let mut log_change = |change: String| {
             tracing::warn!(
