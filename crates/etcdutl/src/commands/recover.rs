@@ -74,7 +74,8 @@ fn run(invocation: Invocation) -> Outcome {
     let plan = match with_progress(|progress| salvage::plan(&disk, &options, progress)).map_err(failed)? {
         Diagnosis::Damaged(plan) => plan,
         Diagnosis::Intact(report) => {
-            let dir = options.paths.data_dir.display();
+            let dir = path(flags.bytes("data-dir"));
+            let dir = dir.display();
             let notes: String = report.notes.iter().map(|note| format!("\n  {note}")).collect();
             let text =
                 format!("No damage was found in {dir}, and nothing was changed. {}{notes}", report.summary());
