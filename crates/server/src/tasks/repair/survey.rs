@@ -9,7 +9,7 @@ use super::Repairer;
 use crate::network::{AskError, RemoteCluster};
 use crate::state::repair::{Fitness, Marker};
 
-const ASK_LIMIT: Duration = Duration::from_secs(1);
+const ASK_LIMIT_MIN: Duration = Duration::from_secs(1);
 
 /// The cluster's voters, as this member finds them.
 pub(super) struct Voters {
@@ -63,12 +63,17 @@ impl Voters {
 }
 
 impl Repairer {
+    /// Returns the time that a peer has to answer. Operators raise the election timeout for slow links.
+    fn ask_limit(&self) -> Duration {
+        self.local.config.election_timeout.max(ASK_LIMIT_MIN)
+    }
+
     pub(super) async fn ask_voters(&self, members: &[Member]) -> Voters {
         let (own, others): (Vec<_>, Vec<_>) = members
             .iter()
             .filter(|member| !member.is_learner)
             .partition(|member| member.id == self.local.member_id);
-        let ask = |url: &String| self.local.network.ask_fitness(url, ASK_LIMIT);
+        let ask = |url: &String| self.local.network.ask_fitness(url, self.ask_limit());
         let asked: Vec<(MemberId, Vec<_>)> =
             others.iter().map(|voter| (voter.id, voter.peer_urls.iter().map(ask).collect())).collect();
         let mut voters = Voters { others: Vec::new(), includes_this_member: !own.is_empty() };
@@ -100,7 +105,8 @@ impl Repairer {
         // The leader's list is the newest, so its answer comes first.
         let urls: BTreeSet<(bool, String)> =
             peers.flat_map(|(id, urls)| urls.into_iter().map(move |url| (Some(id) != leader, url))).collect();
-        let asked: Vec<_> = urls.iter().map(|(_, url)| local.network.ask_members(url, ASK_LIMIT)).collect();
+        let asked: Vec<_> =
+            urls.iter().map(|(_, url)| local.network.ask_members(url, self.ask_limit())).collect();
         let mut answers = Vec::new();
         for answer in asked {
             answers.extend(answer.await.ok().filter(|answer| !answer.members.is_empty()));
