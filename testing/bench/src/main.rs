@@ -11,6 +11,7 @@ mod catch_up;
 mod cluster;
 mod etcdctl;
 mod fan_out;
+mod first_reads;
 mod headlines;
 mod histogram;
 mod http2;
@@ -115,6 +116,7 @@ fn run_row(name: &str, plan: &Plan) -> Outcome<Run> {
     }
     match name {
         "watch" => fan_out::run(plan, homes[0]).map(figures),
+        first_reads::ROW => first_reads::run(plan, homes[0]).map(figures),
         "etcdctl" => etcdctl::run(plan, homes[0]),
         "maintenance" => maintenance::run(plan, homes[0]),
         "million" => million::run(plan, homes[0]),

@@ -7,12 +7,12 @@ use std::time::Duration;
 use support::failure::{During, OrFail, Outcome, fail};
 
 use crate::pki::Pki;
-use crate::{cluster, large_store, overload, rows};
+use crate::{cluster, first_reads, large_store, overload, rows};
 
 const USAGE: &str = "bench --go ETCD --ours ETCD [OPTIONS]
 bench --check    compare the saved results with the targets, and update the figures in the docs
   --rows     NAME,NAME…: put1 put100 put1000 get sget list1 list4 stream1 stream4 list100k txn
-             sizes read-mostly conns1000 watch etcdctl maintenance million (default: all of these);
+             sizes read-mostly conns1000 first-reads watch etcdctl maintenance million (default: all of these);
              long rows: start3m load10m start10m defrag10m compact10m (they share one store)
              overload (needs root);
              of clusters: put1-leader put1-all put100-leader put100-all put1000-leader put1000-all
@@ -129,7 +129,8 @@ pub fn select_rows(list: Option<&str>, members: usize) -> Outcome<Vec<&'static s
     let mut known: Vec<&str> = if members > 1 {
         cluster::ROWS.iter().map(|row| row.name).chain(["catch-up"]).collect()
     } else {
-        rows::ROWS.iter().map(|row| row.name).chain(["watch", "etcdctl", "maintenance", "million"]).collect()
+        let others = [first_reads::ROW, "watch", "etcdctl", "maintenance", "million"];
+        rows::ROWS.iter().map(|row| row.name).chain(others).collect()
     };
     let Some(list) = list else { return Ok(known) };
     if members <= 1 {
