@@ -205,6 +205,7 @@ impl Shared {
                     }
                     Some(_) | None => queue.push_history(job.slot, chunk, state, &self.counts),
                 }
+                core.offer_progress(job.stream.index, &mut queue);
             }
             wakers.collect(&mut queue, &job.stream, &self.config);
         }

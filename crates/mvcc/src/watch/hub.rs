@@ -8,13 +8,14 @@ use std::task::Waker;
 use parking_lot::{Mutex, RwLock};
 
 use super::event::{EncodedEvent, previous_of};
-use super::queue::{Hit, ProgressAnswer, Queue};
+use super::queue::{Hit, Queue};
 use super::range_index::RangeIndex;
 use super::ring::Ring;
 use super::store_view::StoreView;
 use super::stream::{CancelReason, Stream, StreamShared};
 use super::watcher::{
-    CreateError, Created, Demand, EventRef, Filters, WatchId, WatchSpec, WatchStart, Watcher, WatcherState,
+    CreateError, Created, Demand, EventRef, Filters, Prompt, WatchId, WatchSpec, WatchStart, Watcher,
+    WatcherState,
 };
 use crate::{Change, MvccError, Revision};
 
@@ -135,7 +136,7 @@ pub(super) struct Core {
     next_generation: u64,
     /// Streams with a match in the running publish.
     touched: Vec<u32>,
-    /// Streams with a progress request that waits for the next publish.
+    /// Streams with a progress notification that waits for the next publish.
     progress_waiting: Vec<u32>,
 }
 
@@ -369,13 +370,21 @@ impl Core {
             let Some(entry) = &self.streams[stream as usize] else { continue };
             let mut queue = entry.shared.queue.lock();
             if std::mem::take(&mut queue.progress_waiting) {
-                if answer_progress(&mut queue, self.revision) == ProgressAnswer::Later {
+                queue.progress_waiting = queue.offer_progress(self.revision);
+                if queue.progress_waiting {
                     self.progress_waiting.push(stream);
                 }
                 wakers.collect(&mut queue, &entry.shared, &hub.config);
             }
         }
         (wakers, unreadable.map_or(Ok(()), |(_, error)| Err(error)))
+    }
+
+    /// Queues a stream's progress notifications, and lists the stream if some must wait for a publish.
+    pub(super) fn offer_progress(&mut self, stream: u32, queue: &mut Queue) {
+        if queue.offer_progress(self.revision) && !std::mem::replace(&mut queue.progress_waiting, true) {
+            self.progress_waiting.push(stream);
+        }
     }
 
     /// Records a hit for every watcher that matches the change. Returns `None` if none matches.
@@ -421,17 +430,6 @@ struct Wanted {
     prev_kv: bool,
 }
 
-/// Queues the response to a progress request, or defers or ignores the request. See [`ProgressAnswer`].
-fn answer_progress(queue: &mut Queue, revision: Revision) -> ProgressAnswer {
-    let answer = queue.progress_answer(revision);
-    match answer {
-        ProgressAnswer::Now => queue.push_progress(revision),
-        ProgressAnswer::Later => queue.progress_waiting = true,
-        ProgressAnswer::None => {}
-    }
-    answer
-}
-
 impl Shared {
     pub(super) fn create(
         &self,
@@ -467,6 +465,9 @@ impl Shared {
             fragment: spec.fragment,
             start,
             created_at,
+            progress_min: start.max(created_at),
+            reached: if spec.start == WatchStart::Now { created_at } else { Revision::ZERO },
+            prompt: Prompt::default(),
             state,
             pending: std::collections::VecDeque::new(),
             chunk: None,
@@ -492,9 +493,15 @@ impl Shared {
     pub(super) fn request_progress(&self, stream: &Arc<StreamShared>) {
         let mut core = self.core.lock();
         let mut queue = stream.queue.lock();
-        if !queue.progress_waiting && answer_progress(&mut queue, core.revision) == ProgressAnswer::Later {
-            core.progress_waiting.push(stream.index);
-        }
+        queue.request_progress();
+        core.offer_progress(stream.index, &mut queue);
+    }
+
+    pub(super) fn prompt_progress(&self, stream: &Arc<StreamShared>, id: WatchId, revision: Revision) {
+        let mut core = self.core.lock();
+        let mut queue = stream.queue.lock();
+        queue.prompt_progress(id, revision);
+        core.offer_progress(stream.index, &mut queue);
     }
 
     pub(super) fn tick_progress(&self, stream: &Arc<StreamShared>) {

@@ -20,7 +20,7 @@
 //! Guarantees for each watcher:
 //! - Events are sent exactly once and in revision order. The events of one revision are in one batch.
 //! - Nothing is sent before its `Created` or after its `Canceled`.
-//! - A `Progress` for revision R is sent only after all its events up to R.
+//! - A `Progress` for revision R is sent only after all its events up to R, and never after a later revision.
 //!
 //! Lock order: hub → one stream's queue → ring, or list of streams that want history. No lock is held while
 //! catch-up reads a view or while wakers are called. A publish reads previous values under the hub lock,
@@ -40,6 +40,8 @@ mod watcher;
 mod fake_store;
 #[cfg(test)]
 mod model_tests;
+#[cfg(test)]
+mod progress_tests;
 #[cfg(test)]
 mod real_store;
 #[cfg(test)]

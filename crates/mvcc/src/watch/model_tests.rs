@@ -69,6 +69,12 @@ struct Expectation {
     /// The first revision that the watcher has not received.
     next: Revision,
     created: bool,
+    /// The highest revision in a header or a notification that the watcher has received.
+    told: Revision,
+    /// The revision of the last notification that covered the watcher.
+    notified: Revision,
+    /// The highest revision that was prompted, unless the watcher starts later.
+    prompted: Revision,
 }
 
 struct Client {
@@ -113,7 +119,7 @@ impl World {
     }
 
     fn step(&mut self) {
-        match self.random.below(100) {
+        match self.random.below(115) {
             0..35 => self.write(),
             35..50 => self.publish(),
             50..51 => self.compact(),
@@ -133,7 +139,8 @@ impl World {
             69..74 => self.request_progress(),
             74..75 => self.restore(),
             75..88 => self.read_history(),
-            _ => self.poll(),
+            88..100 => self.poll(),
+            _ => self.prompt_progress(),
         }
     }
 
@@ -239,8 +246,9 @@ impl World {
                     WatchStart::Now => created.revision.next(),
                     WatchStart::From(start) => start,
                 };
-                let old =
-                    client.watchers.insert(created.watch_id, Expectation { spec, next, created: false });
+                let (told, notified, prompted) = (created.revision, Revision::ZERO, Revision::ZERO);
+                let expectation = Expectation { spec, next, created: false, told, notified, prompted };
+                let old = client.watchers.insert(created.watch_id, expectation);
                 assert!(old.is_none(), "an id was matched twice");
             }
             Err(CreateError::EmptyRange) => assert!(spec.range.is_empty()),
@@ -277,6 +285,20 @@ impl World {
         }
         let stream = &mut self.clients[at].stream;
         if self.random.one_in(2) { stream.request_progress() } else { stream.tick_progress() }
+    }
+
+    fn prompt_progress(&mut self) {
+        if self.clients.is_empty() {
+            return;
+        }
+        let at = self.random.below(self.clients.len() as u64) as usize;
+        let (client, read) = (&mut self.clients[at], StoreView::revision(&self.store));
+        for (id, watcher) in &mut client.watchers {
+            client.stream.prompt_progress(*id, read);
+            if watcher.spec.progress_notify && watcher.next <= read {
+                watcher.prompted = read;
+            }
+        }
     }
 
     /// Checks all ready outputs of a client. Returns `false` if there were none.
@@ -344,7 +366,8 @@ impl World {
             for at in 0..self.clients.len() {
                 quiet &= !self.drain(at);
             }
-            if quiet && !more {
+            // A poll without output may have listed its stream for history.
+            if quiet && !more && self.hub.shared.wanting.lock().is_empty() {
                 break;
             }
         }
@@ -357,6 +380,8 @@ impl World {
             for (id, watcher) in &client.watchers {
                 let missed = expected(&self.store, watcher).next();
                 assert!(watcher.created && missed.is_none(), "watcher {id} did not receive {missed:?}");
+                let is_served = watcher.next > watcher.prompted || watcher.notified >= watcher.prompted;
+                assert!(is_served, "watcher {id} still waits for revision {}", watcher.prompted);
             }
             client.stream.request_progress();
             let started = |watcher: &Expectation| match watcher.spec.start {
@@ -403,16 +428,24 @@ fn check(client: &mut Client, output: Output, store: &FakeStore, seen: &mut [u64
             assert!(batch.revision >= last, "header before its events");
             drop(changes);
             watcher.next = last.next();
+            watcher.told = watcher.told.max(batch.revision);
         }
         Output::Progress { watch_id, revision } => {
             seen[if watch_id.is_some() { 2 } else { 3 }] += 1;
-            for (id, watcher) in client.watchers.iter().filter(|(id, _)| watch_id.is_none_or(|w| w == **id)) {
+            for (id, watcher) in
+                client.watchers.iter_mut().filter(|(id, _)| watch_id.is_none_or(|w| w == **id))
+            {
                 if !watcher.created {
                     assert!(watch_id.is_none(), "progress before created");
                     continue; // the request was made before this watch
                 }
                 let early = expected(store, watcher).next().filter(|change| change.revision.main <= revision);
                 assert!(early.is_none(), "progress {revision} of {id} came before {early:?}");
+                assert!(revision >= watcher.told, "progress {revision} of {id} came after {}", watcher.told);
+                if let WatchStart::From(start) = watcher.spec.start {
+                    assert!(revision >= start, "progress {revision} of {id} is below its start {start}");
+                }
+                (watcher.told, watcher.notified) = (revision, revision);
             }
             if let Some(id) = watch_id {
                 assert!(client.watchers[&id].spec.progress_notify);

@@ -93,6 +93,18 @@ impl Stream {
         self.hub.request_progress(&self.shared);
     }
 
+    /// Sends one watcher a progress notification as soon as it has all its events up to `revision`, which must be
+    /// a view's. Sends none if the watcher lacks `progress_notify`, starts later, or reaches `revision` otherwise.
+    pub fn prompt_progress(&mut self, id: WatchId, revision: Revision) {
+        self.hub.prompt_progress(&self.shared, id, revision);
+    }
+
+    /// Returns whether the stream has a watcher with this id.
+    #[must_use]
+    pub fn has_watcher(&self, id: WatchId) -> bool {
+        self.shared.queue.lock().has_id(id)
+    }
+
     /// Queues a progress notification for each synced `progress_notify` watcher that got no events since the
     /// last call. The progress timer in `api` calls this.
     pub fn tick_progress(&mut self) {

@@ -11,18 +11,18 @@ use super::*;
 use crate::{Change, KeyRange, Revision};
 
 /// A store and a hub, driven the way the apply stage drives them.
-struct Bench {
-    store: FakeStore,
-    hub: Hub,
+pub(super) struct Bench {
+    pub(super) store: FakeStore,
+    pub(super) hub: Hub,
     notified: Arc<AtomicUsize>,
 }
 
 impl Bench {
-    fn new() -> Bench {
+    pub(super) fn new() -> Bench {
         Bench::with(HubConfig::default())
     }
 
-    fn with(config: HubConfig) -> Bench {
+    pub(super) fn with(config: HubConfig) -> Bench {
         let notified = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&notified);
         let hub = Hub::new(config, Revision::FIRST, move || {
@@ -36,40 +36,40 @@ impl Bench {
         self.hub.publish(&self.store, &changes).unwrap();
     }
 
-    fn puts(&mut self, key: &str, count: usize) {
+    pub(super) fn puts(&mut self, key: &str, count: usize) {
         for i in 0..count {
             self.write(&[put(key, &i.to_string())]);
         }
     }
 
-    fn catch_up(&self) {
+    pub(super) fn catch_up(&self) {
         while self.hub.catch_up(&self.store).unwrap() {}
     }
 
-    fn create(&self, stream: &mut Stream, spec: WatchSpec) -> Result<Created, CreateError> {
+    pub(super) fn create(&self, stream: &mut Stream, spec: WatchSpec) -> Result<Created, CreateError> {
         stream.create(spec, StoreView::revision(&self.store))
     }
 
     /// Creates a watcher and consumes its `Created` response.
-    fn watch(&self, stream: &mut Stream, spec: WatchSpec) -> Created {
+    pub(super) fn watch(&self, stream: &mut Stream, spec: WatchSpec) -> Created {
         let created = self.create(stream, spec).unwrap();
         assert_eq!(next(stream), Some(Output::Created(created)));
         created
     }
 }
 
-fn next(stream: &mut Stream) -> Option<Output> {
+pub(super) fn next(stream: &mut Stream) -> Option<Output> {
     match stream.poll_next(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => Some(output),
         Poll::Pending => None,
     }
 }
 
-fn one(key: &str) -> KeyRange {
+pub(super) fn one(key: &str) -> KeyRange {
     KeyRange::One(Bytes::copy_from_slice(key.as_bytes()))
 }
 
-fn spec(range: KeyRange, start: i64) -> WatchSpec {
+pub(super) fn spec(range: KeyRange, start: i64) -> WatchSpec {
     WatchSpec {
         range,
         start: WatchStart::from_wire(start).unwrap(),
@@ -108,7 +108,7 @@ fn decode(event: &Bytes) -> (char, String, u64, u64) {
 }
 
 /// Returns the mod revisions in the next output, which must be events for watcher `id`.
-fn revisions(stream: &mut Stream, id: i64) -> Vec<u64> {
+pub(super) fn revisions(stream: &mut Stream, id: i64) -> Vec<u64> {
     match next(stream) {
         Some(Output::Events(batch)) => {
             assert_eq!(batch.watch_id, WatchId(id));
@@ -390,8 +390,9 @@ fn requested_progress_needs_synced_watchers_and_follows_their_events() {
     stream.request_progress();
     bench.puts("a", 1);
     let progress = |r| Some(Output::Progress { watch_id: None, revision: revision(r) });
-    assert_eq!(revisions(&mut stream, 0), [2, 3]);
+    assert_eq!(revisions(&mut stream, 0), [2]);
     assert_eq!(next(&mut stream), progress(2));
+    assert_eq!(revisions(&mut stream, 0), [3]);
     bench.puts("elsewhere", 1);
     stream.request_progress();
     assert_eq!(next(&mut stream), progress(4), "the store's revision, not the last event's");

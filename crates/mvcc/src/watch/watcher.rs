@@ -62,7 +62,7 @@ pub struct WatchSpec {
     pub start: WatchStart,
     pub prev_kv: bool,
     pub filters: Filters,
-    /// Whether to send a `Progress` when a tick passes without events.
+    /// Whether to send a `Progress` when a tick passes without events, or when prompted.
     pub progress_notify: bool,
     /// Whether `api` may split large responses.
     pub fragment: bool,
@@ -140,6 +140,17 @@ pub(super) enum Demand {
     Reading,
 }
 
+/// The state of a watcher's prompt progress notification.
+#[derive(Debug, Default)]
+pub(super) struct Prompt {
+    /// The highest revision that the client waits for.
+    pub(super) wanted: Revision,
+    /// Whether the watcher is in its stream's `awaiting_prompt` list.
+    pub(super) is_awaiting: bool,
+    /// The revision of the notification in the ready list, if there is one.
+    pub(super) queued: Option<Revision>,
+}
+
 /// A watcher's state in its stream's queue.
 ///
 /// `chunk` is delivered before `pending`. Invariant: their events are in ascending order and, if the watcher
@@ -154,10 +165,15 @@ pub(super) struct Watcher {
     pub(super) filters: Filters,
     pub(super) progress_notify: bool,
     pub(super) fragment: bool,
-    /// The requested start revision, or zero for "now". No progress below it is sent.
+    /// The requested start revision, or zero for "now".
     pub(super) start: Revision,
     /// The revision in its `Created`.
     pub(super) created_at: Revision,
+    /// No progress below this revision is sent: the highest of `start`, `created_at` and the chunks' revisions.
+    pub(super) progress_min: Revision,
+    /// The revision of the last live event or own notification sent. For a start at "now" it begins as `created_at`.
+    pub(super) reached: Revision,
+    pub(super) prompt: Prompt,
     pub(super) state: WatcherState,
     pub(super) pending: VecDeque<EventRef>,
     pub(super) chunk: Option<Chunk>,

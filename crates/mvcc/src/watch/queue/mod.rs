@@ -4,6 +4,8 @@
 //! events it has, so several revisions can share a response. The stream's lock guards the queue. Publish and
 //! catch-up add to it, and [`Queue::next_output`] drains it.
 
+mod progress;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::task::Waker;
 
@@ -15,10 +17,6 @@ use super::ring::Ring;
 use super::stream::{CancelReason, Output};
 use super::watcher::{Chunk, Created, Demand, EventRef, WatchId, Watcher, WatcherState};
 use crate::Revision;
-
-/// Maximum number of progress responses queued per stream. Further requests are ignored, which is safe
-/// because the response is optional and a later one supersedes it.
-const PROGRESS_LEN_MAX: usize = 8;
 
 /// A match between a published event and a watcher.
 #[derive(Clone, Copy, Debug)]
@@ -39,11 +37,14 @@ enum Item {
     Created(Created),
     /// This watcher has a chunk or pending events.
     Events(WatcherRef),
-    /// Progress of one watcher, or of the whole stream if `of` is `None`.
-    Progress {
-        of: Option<WatcherRef>,
+    /// The notification with the first revision in [`Queue::requested`].
+    RequestedProgress,
+    PeriodicProgress {
+        of: WatcherRef,
         revision: Revision,
     },
+    /// The notification with the revision in this watcher's `prompt.queued`.
+    PromptProgress(WatcherRef),
     Canceled {
         id: WatchId,
         reason: CancelReason,
@@ -67,16 +68,24 @@ pub(super) struct Queue {
     ready: VecDeque<Item>,
     /// Number of `Created` and `Canceled` items in `ready`.
     control_len: usize,
-    /// Number of stream-wide `Progress` items in `ready`.
-    progress_len: usize,
+    /// The revisions of the `RequestedProgress` items in `ready`.
+    requested: VecDeque<Revision>,
+    /// The revision of the last requested notification that was sent.
+    requested_last: Revision,
+    /// Watchers whose next events must follow the first `RequestedProgress`. They count as listed in `ready`.
+    held: Vec<WatcherRef>,
+    /// A progress request waits for the hub to reach `viewed_last`.
+    is_progress_requested: bool,
+    /// Watchers whose prompt notification waits for the hub to reach a revision.
+    awaiting_prompt: Vec<WatcherRef>,
     /// Total length of all watchers' `pending` queues.
     pending_len: usize,
     /// Number of watchers that are catching up.
     slow_len: usize,
     /// Number of watchers per start revision, for those that were created with a start in the future.
     future: BTreeMap<Revision, usize>,
-    /// The highest revision reported in a `Created`.
-    created_last: Revision,
+    /// The highest revision of a `Created` or a chunk. Both come from views, which may be ahead of the hub.
+    viewed_last: Revision,
     /// Total size of all watchers' chunks, plus the space reserved for chunks that are being read.
     history_bytes: usize,
     /// Set by [`Queue::take_stalled_history`], and cleared by a poll or a new chunk.
@@ -85,7 +94,7 @@ pub(super) struct Queue {
     wanting: VecDeque<WatcherRef>,
     /// Whether the stream is in the hub's `wanting` list.
     pub(super) listed: bool,
-    /// A progress request waits for the hub to reach the revision of a `Created`.
+    /// Whether the stream is in the hub's `progress_waiting` list.
     pub(super) progress_waiting: bool,
     /// Set while the stream's task waits for output.
     pub(super) waker: Option<Waker>,
@@ -114,7 +123,7 @@ impl Queue {
         let created = Created { watch_id: watcher.id, revision: watcher.created_at };
         let slow = watcher.is_slow();
         let id = watcher.id;
-        self.created_last = self.created_last.max(watcher.created_at);
+        self.viewed_last = self.viewed_last.max(watcher.created_at);
         if watcher.start > watcher.created_at {
             *self.future.entry(watcher.start).or_default() += 1;
         }
@@ -285,38 +294,6 @@ impl Queue {
         }
     }
 
-    // ---- progress ----
-
-    /// Decides how to answer a progress request at `revision`. Does not iterate over the watchers, because a
-    /// client may send such requests constantly.
-    pub(super) fn progress_answer(&self, revision: Revision) -> ProgressAnswer {
-        let starts_later = self.future.last_key_value().is_some_and(|(start, _)| *start > revision);
-        if self.ids.is_empty() || self.progress_len >= PROGRESS_LEN_MAX || self.slow_len > 0 || starts_later {
-            return ProgressAnswer::None;
-        }
-        if self.created_last > revision { ProgressAnswer::Later } else { ProgressAnswer::Now }
-    }
-
-    pub(super) fn push_progress(&mut self, revision: Revision) {
-        self.ready.push_back(Item::Progress { of: None, revision });
-        self.progress_len += 1;
-    }
-
-    /// Queues a progress notification for each `progress_notify` watcher that got no events since the last
-    /// tick.
-    pub(super) fn tick_progress(&mut self, revision: Revision) {
-        for (watcher, slot) in self.watchers.iter_mut().zip(0..) {
-            let Some(watcher) = watcher else { continue };
-            let idle = !watcher.sent_since_tick && !watcher.progress_queued && !watcher.is_slow();
-            let known = watcher.start <= revision && watcher.created_at <= revision;
-            watcher.sent_since_tick = false;
-            if watcher.progress_notify && idle && known {
-                watcher.progress_queued = true;
-                self.ready.push_back(Item::Progress { of: Some(watcher.reference(slot)), revision });
-            }
-        }
-    }
-
     // ---- history ----
 
     fn want_history(&mut self, slot: u32) {
@@ -382,6 +359,8 @@ impl Queue {
             self.history_bytes += chunk.len_bytes;
             counts.history_bytes.add(chunk.len_bytes as u64);
             self.is_stalled = false;
+            self.viewed_last = self.viewed_last.max(chunk.revision);
+            watcher.progress_min = watcher.progress_min.max(chunk.revision);
             watcher.chunk = Some(chunk);
             assert!(!watcher.ready, "watcher {} is ready with nothing to send", watcher.id);
             watcher.ready = true;
@@ -389,6 +368,7 @@ impl Queue {
         }
         if is_synced {
             self.count_synced(counts);
+            self.await_prompt(slot);
         }
         self.want_history(slot);
     }
@@ -446,29 +426,15 @@ impl Queue {
                     Some(Output::Canceled { watch_id: id, reason })
                 }
                 Item::Events(of) => self.next_batch(of, ring, config, counts).map(Output::Events),
-                Item::Progress { of: Some(of), revision } => self.next_progress(of, revision),
-                Item::Progress { of: None, revision } => {
-                    self.progress_len -= 1;
-                    // Since this item was queued, the ring may have evicted a watcher's earlier events. They
-                    // would then be sent from history after this item, so the progress would be false and
-                    // must be dropped.
-                    let true_still = (self.slow_len == 0 && self.history_bytes == 0)
-                        || self.watchers().all(|(_, watcher)| watcher.has_sent_all_until(revision));
-                    true_still.then_some(Output::Progress { watch_id: None, revision })
-                }
+                Item::RequestedProgress => self.next_requested(),
+                Item::PeriodicProgress { of, revision } => self.next_periodic(of, revision),
+                Item::PromptProgress(of) => self.next_prompt(of),
             };
             if output.is_some() {
                 return output;
             }
         }
         None
-    }
-
-    fn next_progress(&mut self, of: WatcherRef, revision: Revision) -> Option<Output> {
-        let watcher = self.watcher_of(of.slot, of.generation)?;
-        watcher.progress_queued = false;
-        let idle = !watcher.sent_since_tick && watcher.has_sent_all_until(revision);
-        idle.then_some(Output::Progress { watch_id: Some(watcher.id), revision })
     }
 
     /// Builds a watcher's next response from its chunk, or else from as many pending revisions as fit.
@@ -483,6 +449,7 @@ impl Queue {
         let watcher = watcher.filter(|watcher| watcher.generation == of.generation)?;
         watcher.ready = false;
         let mut has_fallen_back = false;
+        let requested = self.requested.front().copied();
         let (events, revision) = match watcher.chunk.take() {
             Some(chunk) => {
                 self.history_bytes -= chunk.len_bytes;
@@ -492,7 +459,7 @@ impl Queue {
             None => {
                 let before = watcher.pending.len();
                 let was_slow = watcher.is_slow();
-                let taken = drain_pending(watcher, &ring.read(), config.response_bytes_max);
+                let taken = drain_pending(watcher, &ring.read(), config.response_bytes_max, requested);
                 self.pending_len -= before - watcher.pending.len();
                 counts.pending_events.sub((before - watcher.pending.len()) as u64);
                 has_fallen_back = watcher.is_slow() && !was_slow;
@@ -504,10 +471,14 @@ impl Queue {
             counts.events.add(events.len() as u64);
             EventBatch { watch_id: watcher.id, revision, events, fragment: watcher.fragment }
         });
-        if !watcher.pending.is_empty() {
-            // Requeue at the front, so that a queued progress cannot overtake the remaining events.
+        if let Some(next) = watcher.pending.front() {
             watcher.ready = true;
-            self.ready.push_front(Item::Events(of));
+            if requested.is_some_and(|revision| next.revision > revision) {
+                self.held.push(of);
+            } else {
+                // Requeue at the front, so that a queued progress cannot overtake the remaining events.
+                self.ready.push_front(Item::Events(of));
+            }
         }
         if has_fallen_back {
             self.count_slow(counts);
@@ -517,24 +488,18 @@ impl Queue {
     }
 }
 
-/// How to answer a progress request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ProgressAnswer {
-    /// Ignore it: a watcher is catching up or starts in the future, there are no watchers, or too many
-    /// responses are queued.
-    None,
-    /// Answer once the hub reaches the revision that a `Created` has already reported.
-    Later,
-    Now,
-}
-
-/// Removes whole revisions from a watcher's pending events until they fill a response. If the ring has
-/// evicted an event, drops the remaining references and switches the watcher to history from that revision.
-fn drain_pending(watcher: &mut Watcher, ring: &Ring, bytes_max: usize) -> (Vec<bytes::Bytes>, Revision) {
+/// Removes whole revisions from a watcher's pending events until they fill a response or pass `until`. If the
+/// ring has evicted an event, drops the remaining references and switches the watcher to history from that revision.
+fn drain_pending(
+    watcher: &mut Watcher,
+    ring: &Ring,
+    bytes_max: usize,
+    until: Option<Revision>,
+) -> (Vec<bytes::Bytes>, Revision) {
     let mut events = Vec::with_capacity(watcher.pending.len().min(256));
     let (mut len_bytes, mut last) = (0, Revision::ZERO);
     while let Some(&EventRef { revision, sequence }) = watcher.pending.front() {
-        if revision != last && len_bytes >= bytes_max {
+        if (revision != last && len_bytes >= bytes_max) || until.is_some_and(|until| revision > until) {
             break;
         }
         let Some(event) = ring.get(sequence) else {
@@ -545,7 +510,7 @@ fn drain_pending(watcher: &mut Watcher, ring: &Ring, bytes_max: usize) -> (Vec<b
             break;
         };
         watcher.pending.pop_front();
-        last = revision;
+        (last, watcher.reached) = (revision, revision);
         len_bytes += event.form_len(watcher.prev_kv);
         events.push(event.form(watcher.prev_kv));
     }
