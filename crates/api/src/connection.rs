@@ -13,7 +13,6 @@ use http::{Request, Response, StatusCode, Version};
 use hyper::body::{Body as _, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::watch;
 use transport::dns::Lookups;
@@ -124,7 +123,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, stream: Stream, remote: String, s
         }
         Secured::Plain(_) | Secured::Tls(_) => None,
     };
-    let connection = Connection { remote, common_name, activity: Arc::default(), socket: Mutex::default() };
+    let connection = Connection::new(remote, common_name, Arc::default());
     let via = match &mut secured {
         Secured::Plain(_) => Via::Plain,
         Secured::Tls(stream) => {

@@ -188,12 +188,7 @@ impl Front {
     pub fn connection(&self, data: &[u8]) -> Vec<u8> {
         let (mut client, server) = tokio::io::duplex(PIPE_BYTES);
         let stop = self.stop.subscribe();
-        let connection = Connection {
-            remote: "fuzz".to_owned(),
-            common_name: None,
-            activity: Arc::default(),
-            socket: parking_lot::Mutex::default(),
-        };
+        let connection = Connection::new("fuzz".to_owned(), None, Arc::default());
         let served = serve_http(Arc::clone(&self.shared), server, connection, Via::Plain, stop);
         let served = self.runtime.spawn(served);
         let exchange = async {

@@ -43,12 +43,7 @@ fn connect() -> DuplexStream {
         keepalive: Keepalive::default(),
         max_concurrent_streams: 1,
     });
-    let connection = Connection {
-        remote: String::new(),
-        common_name: None,
-        activity: Arc::default(),
-        socket: Default::default(),
-    };
+    let connection = Connection::new(String::new(), None, Arc::default());
     let (client, server) = tokio::io::duplex(4096);
     tokio::spawn(async move {
         let (_running, stop) = watch::channel(false);

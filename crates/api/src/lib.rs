@@ -18,7 +18,8 @@
 //! 6. A handler in `service` admits the call (`context`), validates it (`request`), calls [`server::Server`]
 //!    and encodes the result (`response`).
 //!
-//! `budget` bounds the memory of large responses. [`spans`] reports the duration of calls to a trace collector.
+//! `budget` bounds the memory of large responses. `prompts` connects a read with the watch that its client waits for.
+//! [`spans`] reports the duration of calls to a trace collector.
 
 mod budget;
 mod claims;
@@ -35,6 +36,7 @@ mod http1;
 mod http2_shim;
 mod hub;
 mod json_gateway;
+mod prompts;
 pub mod proxy;
 mod request;
 mod response;

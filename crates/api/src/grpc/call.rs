@@ -12,6 +12,7 @@ use super::framing::Encoding;
 use super::metrics::{ByteCounters, MethodMetrics};
 use super::status::{Code, Status};
 use crate::http2_shim::activity::Activity;
+use crate::prompts::PrefixWatchers;
 use crate::spans::{Operation, Recording};
 
 /// State shared by all calls on a connection.
@@ -23,6 +24,14 @@ pub(crate) struct Connection {
     pub(crate) activity: Arc<Activity>,
     /// The task that serves the connection after an upgrade to WebSocket.
     pub(crate) socket: Mutex<Option<JoinHandle<()>>>,
+    pub(crate) prefix_watchers: PrefixWatchers,
+}
+
+impl Connection {
+    pub(crate) fn new(remote: String, common_name: Option<String>, activity: Arc<Activity>) -> Connection {
+        let (socket, prefix_watchers) = Default::default();
+        Connection { remote, common_name, activity, socket, prefix_watchers }
+    }
 }
 
 /// The metadata and connection of a call, passed to its handler.

@@ -20,7 +20,6 @@ use futures_util::stream;
 use http::header::{AUTHORIZATION, HeaderMap};
 use http::{HeaderName, Method as HttpMethod, Request, Response};
 use hyper::body::Incoming;
-use parking_lot::Mutex;
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
 use server::low_priority;
 
@@ -94,12 +93,7 @@ impl Gateway {
             Err(status) => return error_response(&status, false),
         };
         // Compat: the gateway does not authenticate users by client certificate.
-        let connection = Connection {
-            remote: connection.remote.clone(),
-            common_name: None,
-            activity: Arc::clone(&connection.activity),
-            socket: Mutex::default(),
-        };
+        let connection = Connection::new(connection.remote.clone(), None, Arc::clone(&connection.activity));
         let streams = method.is_server_streaming();
         let body = match self.router.call(request, &Arc::new(connection)).await {
             Ok(answer) => answer.messages,

@@ -76,6 +76,7 @@ impl Services {
         let metrics = self.server.metrics();
         metrics.mvcc.range.inc();
         let begun_at = Instant::now();
+        call.connection.prefix_watchers.note_read(request, view.revision());
         let result = self.range_message(call, &server, view, request).await;
         let success = if result.is_ok() { "true" } else { "false" };
         let seconds = begun_at.elapsed().as_secs_f64();

@@ -19,6 +19,7 @@ use tokio::task::consume_budget;
 use super::rpcs;
 use crate::context::{OnLearner, Services};
 use crate::grpc::{Call, Code, Inbound, Message, Outbound, Router, Status};
+use crate::prompts::Prompter;
 use crate::response::wire;
 
 const SERVICE: &str = "etcdserverpb.Watch";
@@ -74,6 +75,7 @@ impl Services {
     ) -> Result<(), Status> {
         let mut stream = self.open_hub_stream().await;
         let (mut progress, mut times) = (self.progress_timer(), self.event_times());
+        let mut prompter = Prompter::new(&call.connection);
         // Compat: a client that has sent its last request still gets events.
         let mut requests_end = false;
         loop {
@@ -81,22 +83,34 @@ impl Services {
                 // Responses have priority. Requests are rare, and `accepts_requests` bounds them.
                 biased;
                 output = next(&mut stream, &mut times) => {
+                    prompter.note_output(&output, &stream);
                     self.send_output(output, out, &mut times).await?;
-                    // Check for a request after each response, so that a busy stream cannot starve requests.
+                    // Check for prompts and requests after each response, so that a busy stream cannot starve them.
+                    if prompter.has_watchers() && prompter.due().now_or_never().is_some() {
+                        self.prompt(&mut prompter, &mut stream).await;
+                    }
                     if !requests_end && stream.accepts_requests()
                         && let Some(request) = inbound.next::<WatchRequest>().now_or_never()
                     {
-                        requests_end = self.handle_received(call, request, &mut stream, out).await?;
+                        requests_end = self.handle_received(call, request, &mut stream, &mut prompter, out).await?;
                     }
                 }
                 request = inbound.next::<WatchRequest>(), if !requests_end && stream.accepts_requests() => {
-                    requests_end = self.handle_received(call, request, &mut stream, out).await?;
+                    requests_end = self.handle_received(call, request, &mut stream, &mut prompter, out).await?;
                 }
+                () = prompter.due(), if prompter.has_watchers() => self.prompt(&mut prompter, &mut stream).await,
                 _ = progress.tick() => {
                     self.hub_is_free().await;
                     stream.tick_progress();
                 }
             }
+        }
+    }
+
+    async fn prompt(&self, prompter: &mut Prompter, stream: &mut Stream) {
+        for (id, revision) in prompter.take_due(Instant::now(), || self.server.view().revision()) {
+            self.hub_is_free().await;
+            stream.prompt_progress(id, revision);
         }
     }
 
@@ -106,10 +120,11 @@ impl Services {
         call: &Call,
         request: Result<Option<WatchRequest>, Status>,
         stream: &mut Stream,
+        prompter: &mut Prompter,
         out: &Outbound,
     ) -> Result<bool, Status> {
         match request.inspect_err(|status| self.count_failure(status))? {
-            Some(request) => self.handle_request(call, request, stream, out).await.map(|()| false),
+            Some(request) => self.handle_request(call, request, stream, prompter, out).await.map(|()| false),
             None => Ok(true),
         }
     }
@@ -141,6 +156,7 @@ impl Services {
         call: &Call,
         request: WatchRequest,
         stream: &mut Stream,
+        prompter: &mut Prompter,
         out: &Outbound,
     ) -> Result<(), Status> {
         // Requests without a response never wait, so a flood of them would otherwise keep the worker.
@@ -150,7 +166,7 @@ impl Services {
             Some(RequestUnion::CreateRequest(request)) => {
                 let refusal = match self.may_watch(call, &request).await {
                     Err(status) => status.to_string(),
-                    Ok(()) => match create(request, stream, self.server.view().revision()) {
+                    Ok(()) => match create(request, stream, prompter, self.server.view().revision()) {
                         // `stream` emits the "created" response itself, before the watcher's first event.
                         Ok(()) => return Ok(()),
                         Err(error) => error.to_string(),
@@ -168,12 +184,16 @@ impl Services {
                 let mut times = self.event_times();
                 while stream.has_answers() {
                     let output = next(stream, &mut times).await;
+                    prompter.note_output(&output, stream);
                     self.send_output(output, out, &mut times).await?;
                 }
                 out.send(Message::encode(&response)).await?;
             }
             Some(RequestUnion::CancelRequest(request)) => stream.cancel(WatchId(request.watch_id)),
-            Some(RequestUnion::ProgressRequest(_)) => stream.request_progress(),
+            Some(RequestUnion::ProgressRequest(_)) => {
+                stream.request_progress();
+                prompter.note_progress_request(Instant::now());
+            }
             None => {}
         }
         Ok(())
@@ -288,6 +308,7 @@ fn first_key(key: &[u8]) -> &[u8] {
 fn create(
     request: WatchCreateRequest,
     stream: &mut Stream,
+    prompter: &mut Prompter,
     view_revision: Revision,
 ) -> Result<(), CreateError> {
     let key = Bytes::copy_from_slice(first_key(&request.key));
@@ -301,5 +322,7 @@ fn create(
         fragment: request.fragment,
         id: (request.watch_id != 0).then_some(WatchId(request.watch_id)),
     };
-    stream.create(spec, view_revision).map(drop)
+    let created = stream.create(spec.clone(), view_revision)?;
+    prompter.note_created(created.watch_id, &spec);
+    Ok(())
 }

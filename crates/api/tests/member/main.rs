@@ -5,6 +5,7 @@
 mod json_gateway;
 mod long_work;
 mod overload;
+mod prompts;
 mod reserve;
 mod running;
 mod tls;

@@ -17,7 +17,7 @@ use crate::{put, range};
 
 const DENIED: &str = "etcdserver: permission denied";
 
-fn client(running: &Running, user: &str, password: &str) -> Client {
+pub fn client(running: &Running, user: &str, password: &str) -> Client {
     let mut config = Config::to([&running.address]);
     config.user = (!user.is_empty()).then(|| (user.to_owned(), password.to_owned()));
     Client::new(config).unwrap()
@@ -28,7 +28,7 @@ fn refused<T: std::fmt::Debug>(answer: Result<T, Error>, text: &str) {
 }
 
 /// Creates three users and enables authentication. `ann` and `cert` may read `a/` and write `a/own`.
-async fn enable_auth(client: &Client) {
+pub async fn enable_auth(client: &Client) {
     for (name, no_password) in [("root", false), ("ann", false), ("cert", true)] {
         let request = AuthUserAddRequest {
             name: name.to_owned(),
