@@ -40,6 +40,12 @@ const SUPPORTED_ARCHITECTURES: [&str; 4] = ["amd64", "arm64", "ppc64le", "s390x"
 /// Runs the server, or a subcommand, with the arguments of this process.
 pub fn run() -> ExitCode {
     logging::install_panic_hook();
+    let code = run_arguments();
+    logging::flush();
+    code
+}
+
+fn run_arguments() -> ExitCode {
     if !is_architecture_allowed() {
         return ExitCode::FAILURE;
     }

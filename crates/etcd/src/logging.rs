@@ -5,6 +5,7 @@
 //! field names become hyphens (`member_id` becomes `member-id`).
 
 pub mod line;
+mod queue;
 mod retries;
 mod rotation;
 pub mod sampling;
@@ -12,11 +13,11 @@ pub mod sink;
 
 use std::fmt;
 use std::sync::OnceLock;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use golang::system_error;
 use serde_json::Value;
-use server::{Conditions, FailuresExplained};
+use server::{Conditions, FailuresExplained, Metrics};
 use settings::Note;
 pub use settings::log_options::Level;
 use settings::log_options::{Format, LogOptions};
@@ -29,6 +30,9 @@ use line::{Caller, Record};
 use retries::Retries;
 use sampling::Sampler;
 use sink::Sink;
+
+/// How long the end of the process waits for a blocked output.
+const FLUSH_TIME_MAX: Duration = Duration::from_secs(2);
 
 fn level_of(level: tracing::Level) -> Level {
     match level {
@@ -55,6 +59,21 @@ static EXPLAINED: OnceLock<FailuresExplained> = OnceLock::new();
 /// From now on, thins out the warnings about failed requests while one of these conditions explains them.
 pub fn consult(conditions: &Conditions) {
     EXPLAINED.get_or_init(|| conditions.failures_explained());
+}
+
+/// Adds the count of dropped lines to a member's metrics.
+pub fn export_metrics(metrics: &Metrics) {
+    // This fails only if the counter is already registered.
+    metrics.registry.register(Box::new(queue::DROPPED_LINES.clone())).ok();
+}
+
+/// Waits a limited time until all lines are written. Call it before the process ends or replaces its program.
+pub fn flush() {
+    let deadline = Instant::now() + FLUSH_TIME_MAX;
+    [&CONFIGURED, &BOOTSTRAP]
+        .into_iter()
+        .filter_map(OnceLock::get)
+        .for_each(|logger| logger.sink.flush(deadline));
 }
 
 /// Returns the active logger. Before [`configure`], it writes JSON to stderr at level `info`.
@@ -123,6 +142,7 @@ fn write_fatal(caller: Caller<'_>, Advice { title, help }: Advice, fields: &[(&s
         fields.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect();
     fields.push(("help".to_owned(), help.into()));
     current().write(&Record { level: Level::Fatal, logger: None, caller, message: title, fields: &fields });
+    flush();
 }
 
 /// Installs a hook that logs a panic with its stack, then a fatal line with advice, and exits with code 2, like a Go panic.

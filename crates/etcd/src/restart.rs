@@ -33,6 +33,7 @@ pub fn for_damage() {
 
 fn replace_program(for_damage_at: Option<u64>) -> ! {
     log!(Level::Warn, "restarting in the same process, to repair this member");
+    logging::flush();
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
     let arguments: Vec<_> = arguments.collect();

@@ -26,6 +26,7 @@ impl ShutdownSignal {
 
     /// Ends the process by re-raising the signal. PID 1 cannot be killed that way, so it exits with code 0.
     pub fn end(self) -> ! {
+        crate::logging::flush();
         if std::process::id() == 1 {
             std::process::exit(0);
         }

@@ -78,6 +78,7 @@ enum End {
 
 async fn run_member(mut settings: Settings, immediate_exit: ImmediateExit) -> End {
     let metrics = Metrics::new();
+    logging::export_metrics(&metrics);
     let data = data_dir::member_data(&settings);
     discovery::by_service_records(&mut settings, data).await.unwrap_or_else(|error| fail(&error));
     let certificates = CertificatesInUse::default();

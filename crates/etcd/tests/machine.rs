@@ -1,13 +1,18 @@
-//! The server on machines with limited address space, and with a `--wal-dir` that already exists.
+//! The server on machines with limited address space, with a `--wal-dir` that already exists, and with a blocked log
+//! output.
 
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
+use std::io::{Read, Write};
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 
-use serde_json::json;
+use rustix::fs::{CWD, Mode, OFlags};
+use serde_json::{Value, json};
 use support::failure::Outcome;
 use support::member::{Member, Programs};
+use support::process::Signal;
 use support::{cluster, needs, process};
 
 const FIRST_SEGMENT: &str = "0000000000000000-0000000000000000.wal";
@@ -108,4 +113,70 @@ fn a_wal_dir_may_be_a_mount_point() {
     if needs::or_skip("user and mount namespaces", mounted).is_some() {
         log_is_kept_on_the_other_disk(&launcher, setup);
     }
+}
+
+/// Defines a member whose stderr is a full pipe. Returns the pipe too, which does not block the test.
+fn with_full_pipe(root: &Path) -> (Member, fs::File) {
+    let member = etcd_after("a", root, &[], "exec 2>pipe");
+    let path = member.dir.join("pipe");
+    rustix::fs::mkfifoat(CWD, &path, Mode::RWXU).unwrap();
+    let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let mut pipe = fs::File::from(rustix::fs::open(&path, flags, Mode::empty()).unwrap());
+    fill(&mut pipe);
+    (member, pipe)
+}
+
+fn fill(pipe: &mut fs::File) {
+    for len in [4096, 1] {
+        while pipe.write(&vec![b'\n'; len]).is_ok() {}
+    }
+}
+
+#[test]
+fn a_member_with_a_full_log_pipe_serves_counts_its_dropped_lines_and_stops() {
+    const GAP: &str = "dropped log lines";
+    let dir = tempfile::tempdir().unwrap();
+    let (mut member, mut pipe) = with_full_pipe(dir.path());
+    // Every request is logged, with its key.
+    member.flag("--warning-unary-request-duration=1ns").start().unwrap();
+    put(&mut member).unwrap();
+    let dropped = |member: &Member| member.metric("kelson_log_lines_dropped_total", &[]).unwrap();
+    assert_eq!(dropped(&member), 0.0);
+    let long_key = json!({ "key": "a2V5".repeat(100_000) });
+    let drops = |member: &Member| member.call("kv/range", &long_key).is_ok() && dropped(member) > 1.0;
+    member.wait_until("dropped lines", drops).unwrap();
+    put(&mut member).unwrap();
+    has_the_key(&mut member);
+
+    let mut log = Vec::new();
+    let mut has_gap = |_: &Member| {
+        // The read ends with an error when the pipe is empty.
+        pipe.read_to_end(&mut log).unwrap_err();
+        std::thread::yield_now();
+        log.ends_with(b"\n") && String::from_utf8_lossy(&log[log.len().saturating_sub(8192)..]).contains(GAP)
+    };
+    // The pipe holds only 64 KiB at a time.
+    member.wait_until("the line about the gap", |member| (0..200).any(|_| has_gap(member))).unwrap();
+    let log = String::from_utf8(log).unwrap();
+    assert!(log.contains("Running: ") && log.contains(support::member::READY_MESSAGE));
+    let gaps: Vec<Value> = log
+        .lines()
+        .filter(|line| line.contains(GAP))
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
+    assert_eq!(
+        gaps.iter().map(|gap| gap["dropped-lines"].as_f64()).collect::<Vec<_>>(),
+        [Some(dropped(&member))]
+    );
+
+    fill(&mut pipe);
+    assert_eq!(member.terminate().unwrap().signal(), Some(Signal::TERM.as_raw()));
+}
+
+#[test]
+fn a_fatal_error_ends_a_member_with_a_full_log_pipe() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut member, _pipe) = with_full_pipe(dir.path());
+    member.flag("--peer-trusted-ca-file=/nonexistent").start().unwrap();
+    assert_eq!(member.wait_for_exit().unwrap().code(), Some(1));
 }
