@@ -7,7 +7,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::socket::{Endpoint, Socket};
 
@@ -68,6 +68,8 @@ struct Unsent {
 }
 
 pub struct Connection {
+    /// The deadline that new calls announce, in whole seconds.
+    pub timeout: Option<Duration>,
     socket: Socket,
     /// The `:scheme` header, as an index into the static HPACK table.
     scheme: u8,
@@ -103,6 +105,7 @@ impl Connection {
         socket.send(&out)?;
         out.clear();
         Ok(Connection {
+            timeout: None,
             socket,
             scheme: if endpoint.tls.is_some() { 0x87 } else { 0x86 },
             out,
@@ -129,6 +132,9 @@ impl Connection {
         self.header(&mut block, 0x41, b"", b"127.0.0.1");
         self.header(&mut block, 0x5f, b"", b"application/grpc");
         self.header(&mut block, 0x40, b"te", b"trailers");
+        if let Some(timeout) = self.timeout {
+            self.header(&mut block, 0x40, b"grpc-timeout", format!("{}S", timeout.as_secs()).as_bytes());
+        }
         frame(&mut self.out, HEADERS, END_HEADERS, stream, &block);
         let call = Call {
             client,

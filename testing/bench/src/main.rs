@@ -32,7 +32,9 @@ mod report;
 mod results;
 mod rows;
 mod server;
+mod sick;
 mod socket;
+mod svg;
 mod targets;
 mod work;
 
@@ -43,16 +45,16 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use support::failure::{During, Outcome, fail};
 use tempfile::TempDir;
 
-use crate::plan::Plan;
+use crate::plan::{Plan, Size};
 use crate::results::{Record, Results, Run};
 use crate::rows::Side;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let outcome = if arguments == ["--check"] {
-        check()
-    } else {
-        Plan::parse(&arguments).and_then(|plan| measure(&plan))
+    let outcome = match &arguments[..] {
+        [only] if only == "--check" => check(),
+        [first, rest @ ..] if first == sick::INSIDE => Plan::parse(rest).and_then(|plan| sick::inside(&plan)),
+        _ => Plan::parse(&arguments).and_then(|plan| measure(&plan)),
     };
     support::program::exit_code("bench", outcome)
 }
@@ -71,7 +73,11 @@ fn check() -> Outcome {
         std::fs::write(&path, text).during(path.display())?;
     }
     println!("{}", targets::table(&results));
-    match targets::unmet(&results) {
+    let sick = results.row(sick::ROW);
+    if let Some(record) = sick {
+        println!("{}", sick::tables::goals(record, "etcd"));
+    }
+    match targets::unmet(&results) + sick::tables::unmet(sick) {
         0 => Ok(()),
         count => fail(format!("targets that are missed or not measured: {count}")),
     }
@@ -86,7 +92,15 @@ fn measure(plan: &Plan) -> Outcome {
     let mut losses = Vec::new();
     let mut finish = |row: &str, runs| {
         let record = Record::new(row, plan, &machine, runs);
-        println!("\n{}", report::figures(&record, if plan.against_old { "old" } else { "etcd" }));
+        let baseline = if plan.against_old { "old" } else { "etcd" };
+        match row {
+            // A smoke run counts calls as failed after a moment, so its figures say nothing.
+            sick::ROW if plan.size == Size::Smoke => println!("\n`{row}` works"),
+            sick::ROW => {
+                println!("\n{}\n{}", sick::tables::figures(&record), sick::tables::goals(&record, baseline))
+            }
+            _ => println!("\n{}", report::figures(&record, baseline)),
+        }
         if plan.against_old {
             losses.extend(regression::losses(&record));
         }
@@ -122,6 +136,7 @@ fn run_row(name: &str, plan: &Plan) -> Outcome<Run> {
         "million" => million::run(plan, homes[0]),
         overload::ROW => overload::run(plan, homes[0]),
         "catch-up" => catch_up::run(plan, &homes),
+        sick::ROW => sick::run(),
         _ => fail("no such row"),
     }
 }

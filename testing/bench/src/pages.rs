@@ -9,16 +9,16 @@ use std::path::PathBuf;
 use support::failure::{During, Outcome, fail};
 
 use crate::overload::{PICTURED_ROW, picture};
-use crate::results::Results;
-use crate::{headlines, report, source_root, targets};
+use crate::results::{Record, Results};
+use crate::{headlines, report, sick, source_root, targets};
 
 /// The page that shows every row.
 const FULL_PAGE: &str = "testing/bench/README.md";
-const PAGES: [&str; 3] = ["README.md", "docs/performance.md", FULL_PAGE];
+const PAGES: [&str; 4] = ["README.md", "docs/performance.md", "docs/sick-machine.md", FULL_PAGE];
 
 const END_MARK: &str = "<!-- end -->";
 
-/// Returns the path and the up-to-date text of each page and of the chart.
+/// Returns the path and the up-to-date text of each page and chart.
 pub fn render(results: &Results) -> Outcome<Vec<(PathBuf, String)>> {
     let mut files = Vec::new();
     for page in PAGES {
@@ -28,6 +28,9 @@ pub fn render(results: &Results) -> Outcome<Vec<(PathBuf, String)>> {
     }
     if let Some(record) = results.row(PICTURED_ROW) {
         files.push((source_root().join("docs").join(picture::FILE), picture::draw(record)));
+    }
+    if let Some(record) = results.row(sick::ROW) {
+        files.push((source_root().join("docs").join(sick::picture::FILE), sick::picture::draw(record)));
     }
     Ok(files)
 }
@@ -53,16 +56,18 @@ fn start_mark(line: &str) -> Option<Vec<&str>> {
 }
 
 fn table(words: &[&str], results: &Results) -> Outcome<String> {
+    let of_row = |row: &str, table: fn(&Record) -> String| {
+        results.row(row).map_or_else(|| format!("`{row}` is not measured.\n"), table)
+    };
     Ok(match words {
         ["readme"] => headlines::for_readme(results),
         ["headlines"] => headlines::all(results),
         ["targets"] => targets::table(results),
         ["commands"] => report::commands(results),
         ["loads", rows @ ..] => report::loads(results, rows),
-        ["figures", row] => match results.row(row) {
-            Some(record) => report::figures(record, "etcd"),
-            None => format!("`{row}` is not measured.\n"),
-        },
+        ["figures", row] => of_row(row, |record| report::figures(record, "etcd")),
+        ["cases", sick::ROW] => of_row(sick::ROW, sick::tables::figures),
+        ["goals", sick::ROW] => of_row(sick::ROW, |record| sick::tables::goals(record, "etcd")),
         _ => return fail(format!("unknown table {:?}", words.join(" "))),
     })
 }
@@ -73,7 +78,7 @@ mod tests {
 
     use super::*;
     use crate::plan::select_rows;
-    use crate::results::{RATE, Record};
+    use crate::results::RATE;
 
     fn example() -> Results {
         Results(vec![Record::example("get/tls", RATE, &[&[100.0, 200.0]])])

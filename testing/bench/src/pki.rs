@@ -22,8 +22,10 @@ impl Pki {
         let folder = tempfile::tempdir()?;
         let params = certificates::authority_params("bench-ca");
         let authority = Authority::from_params(&folder.path().join("ca"), params, KeyKind::Rsa)?;
+        let machines = crate::sick::ADDRESSES.map(|address| address.to_string());
+        let hosts: Vec<&str> = ["127.0.0.1"].into_iter().chain(machines.iter().map(String::as_str)).collect();
         let credentials =
-            authority.issue(&folder.path().join("bench"), &certificates::params("bench", &["127.0.0.1"])?)?;
+            authority.issue(&folder.path().join("bench"), &certificates::params("bench", &hosts)?)?;
         Ok(Pki { _folder: folder, client: client_config(&credentials)?, credentials })
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use support::failure::{During, OrFail, Outcome, fail};
 
 use crate::pki::Pki;
-use crate::{cluster, first_reads, large_store, overload, rows};
+use crate::{cluster, first_reads, large_store, overload, rows, sick};
 
 const USAGE: &str = "bench --go ETCD --ours ETCD [OPTIONS]
 bench --check    compare the saved results with the targets, and update the figures in the docs
@@ -16,10 +16,11 @@ bench --check    compare the saved results with the targets, and update the figu
              long rows: start3m load10m start10m defrag10m compact10m (they share one store)
              overload (needs root);
              of clusters: put1-leader put1-all put100-leader put100-all put1000-leader put1000-all
-             get-followers txn-all mixture catch-up; `all` includes the long rows
+             get-followers txn-all mixture catch-up, and the long row sick (needs root and iptables);
+             `all` includes the long rows
   --members  cluster size, 1 or 3 (default: 1)
   --tls      use TLS with client certificates on every connection, including those between peers
-  --seconds  duration of each run of a row (default: 20)
+  --seconds  duration of each run of a row (default: 20), or of each fault of sick (default: 8)
   --runs     how often each row is measured (default: 1); load10m and compact10m run once
   --save     replace the rows' figures in testing/bench/results.jsonl
   --old      ETCD: compare with an older Kelson instead of Go's etcd, and fail if a row lost more than 5 %
@@ -28,6 +29,11 @@ bench --check    compare the saved results with the targets, and update the figu
   --dir      parent of the data directories, on a real disk (default: the temporary directory; xtask: target);
              DIR,DIR,DIR gives each member of a cluster its own
   --only     go or ours: run only that server, for profiling
+Only for the row sick:
+  --cases    NAME,NAME…: slow-follower slow-leader paused cut-off killed cut-link lossy-leader all-slow
+             all-lossy healthy (default: all of these); lossy-both lossy-in
+  --minutes  duration of the case healthy (default: that of a fault)
+  --logs     DIR: keep the members' logs there, as CASE-SERVER-MEMBER.log
 ";
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -54,6 +60,7 @@ pub struct Plan {
     /// The size of each cluster.
     pub members: usize,
     pub save: bool,
+    pub sick: sick::Options,
 }
 
 impl Plan {
@@ -61,6 +68,7 @@ impl Plan {
         let mut plan = Plan { folders: vec![std::env::temp_dir()], runs: 1, members: 1, ..Plan::default() };
         let (mut go, mut old, mut ours, mut only, mut rows, mut seconds) =
             (None, None, None, None, None, None);
+        let mut cases = None;
         let mut arguments = arguments.iter().map(String::as_str);
         while let Some(argument) = arguments.next() {
             let mut value = || arguments.next().or_fail(format!("{argument}: no value\n{USAGE}"));
@@ -76,6 +84,12 @@ impl Plan {
                 "--only" => only = Some(value()?),
                 "--rows" => rows = Some(value()?),
                 "--seconds" => seconds = Some(value()?.parse().during(argument)?),
+                "--cases" => cases = Some(value()?),
+                "--minutes" => {
+                    let minutes: u32 = value()?.parse().during(argument)?;
+                    plan.sick.healthy_time = Some(Duration::from_secs(60) * minutes);
+                }
+                "--logs" => plan.sick.logs = Some(std::path::absolute(value()?)?),
                 "--runs" => plan.runs = value()?.parse::<std::num::NonZeroUsize>().during(argument)?.get(),
                 "--members" => plan.members = value()?.parse().during(argument)?,
                 "--dir" => plan.folders = value()?.split(',').map(PathBuf::from).collect(),
@@ -91,13 +105,16 @@ impl Plan {
             (Some("ours"), None) => vec![side(ours, "ours")?],
             _ => return fail("--only takes go or ours, and excludes --old"),
         };
-        if plan.save && (only.is_some() || plan.against_old || plan.size != Size::Full) {
+        if plan.save && (only.is_some() || cases.is_some() || plan.against_old || plan.size != Size::Full) {
             return fail(
-                "--save needs a full comparison with Go's etcd: omit --only, --old, --quick and --smoke",
+                "--save needs a full comparison with Go's etcd: omit --only, --old, --cases, --quick and --smoke",
             );
         }
         plan.rows = select_rows(rows, plan.members)?;
         plan.row_time = Duration::from_secs(seconds.unwrap_or(plan.by_size(20, 4, 0)));
+        plan.sick.cases = sick::select_cases(cases)?;
+        plan.sick.fault_time =
+            Duration::from_millis(seconds.map_or(plan.by_size(8_000, 4_000, 200), |secs| secs * 1_000));
         Ok(plan)
     }
 
@@ -135,6 +152,8 @@ pub fn select_rows(list: Option<&str>, members: usize) -> Outcome<Vec<&'static s
     let Some(list) = list else { return Ok(known) };
     if members <= 1 {
         known.extend(large_store::ROWS.into_iter().chain([overload::ROW]));
+    } else if members == sick::ADDRESSES.len() {
+        known.push(sick::ROW);
     }
     if list == "all" {
         return Ok(known);
@@ -158,7 +177,7 @@ mod tests {
     #[test]
     fn only_full_comparisons_with_go_can_be_saved() {
         assert!(accepts("--save"));
-        for option in ["--quick", "--smoke", "--only ours", "--old c"] {
+        for option in ["--quick", "--smoke", "--only ours", "--old c", "--cases paused"] {
             assert!(accepts(option) && !accepts(&format!("--save {option}")), "{option}");
         }
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use support::failure::{During, Outcome};
 
-use crate::Plan;
+use crate::{Plan, sick};
 
 // The names of the figures that targets and headlines refer to.
 pub const RATE: &str = "per s";
@@ -28,6 +28,10 @@ pub type Run = Vec<Figures>;
 
 pub fn figures<'a>(values: impl IntoIterator<Item = (&'a str, f64)>) -> Figures {
     values.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+pub fn value(figures: &Figures, name: &str) -> Option<f64> {
+    figures.iter().find(|(known, _)| known == name).map(|(_, value)| *value)
 }
 
 /// Separates the name of a time series from the index of a value.
@@ -71,7 +75,11 @@ impl Sample {
 impl Record {
     pub fn new(name: &str, plan: &Plan, machine: &str, runs: Vec<Run>) -> Record {
         let mut row = name.to_owned();
-        let mut options = format!("--seconds {} --runs {}", plan.row_time.as_secs(), plan.runs);
+        let time = if name == sick::ROW { plan.sick.fault_time } else { plan.row_time };
+        let mut options = format!("--seconds {} --runs {}", time.as_secs(), plan.runs);
+        if let Some(time) = plan.sick.healthy_time.filter(|_| name == sick::ROW) {
+            options += &format!(" --minutes {}", time.as_secs() / 60);
+        }
         if plan.members > 1 {
             options += &format!(" --members {}", plan.members);
         }
@@ -94,7 +102,7 @@ impl Record {
 
     /// Returns one sample for each run that has the figure.
     pub fn samples(&self, figure: &str) -> Vec<Sample> {
-        let value = |side: &Figures| side.iter().find(|(name, _)| name == figure).map(|(_, value)| *value);
+        let value = |side: &Figures| value(side, figure);
         let sample = |run: &Run| {
             let (ours, others) = run.split_last()?;
             Some(Sample { baseline: others.first().and_then(value), ours: value(ours)? })

@@ -25,7 +25,7 @@ const START: Wait = Wait::up_to(Duration::from_secs(300)).every(Duration::from_m
 pub const LONG_ELECTION_TIMEOUT: &str = "--election-timeout=5000";
 
 pub struct Server {
-    member: Member,
+    pub member: Member,
     pub endpoint: Endpoint,
 }
 
@@ -52,20 +52,31 @@ impl Server {
         plan: &Plan,
         flags: &[&str],
     ) -> Outcome<Vec<Server>> {
-        let programs = Programs { etcd: std::path::absolute(program)?, ..Programs::in_folder(".") };
         let mut members = Vec::new();
         for (at, folder) in folders.iter().enumerate() {
-            let mut member = Member::new(&format!("bench{at}"), &programs, folder)?;
-            // Variables such as `GOGC` and `MALLOC_CONF` must reach the server.
-            member.variables =
-                std::env::vars_os().map(|(name, value)| (name.display().to_string(), value)).collect();
-            member.flag("--quota-backend-bytes=8589934592").flag("--log-level=error");
-            if let Some(pki) = &plan.tls {
-                member.use_credentials(pki.credentials.clone());
-            }
+            let mut member = Server::define(program, at, folder, plan)?;
             member.flags.extend(flags.iter().map(ToString::to_string));
             members.push(member);
         }
+        Server::launch(members, plan)
+    }
+
+    /// Returns the member at the position `at` of a cluster, with the settings that all rows share.
+    pub fn define(program: &Path, at: usize, folder: &Path, plan: &Plan) -> Outcome<Member> {
+        let programs = Programs { etcd: std::path::absolute(program)?, ..Programs::in_folder(".") };
+        let mut member = Member::new(&format!("bench{at}"), &programs, folder)?;
+        // Variables such as `GOGC` and `MALLOC_CONF` must reach the server.
+        member.variables =
+            std::env::vars_os().map(|(name, value)| (name.display().to_string(), value)).collect();
+        member.flag("--quota-backend-bytes=8589934592").flag("--log-level=error");
+        if let Some(pki) = &plan.tls {
+            member.use_credentials(pki.credentials.clone());
+        }
+        Ok(member)
+    }
+
+    /// Starts `members` as a new cluster and waits until all serve.
+    pub fn launch(mut members: Vec<Member>, plan: &Plan) -> Outcome<Vec<Server>> {
         cluster::launch(&mut members)?;
         let server = |member: Member| Server {
             endpoint: Endpoint { address: member.client_url.address, tls: plan.tls.clone() },

@@ -13,6 +13,7 @@ use support::failure::{During, OrFail, Outcome, ensure};
 use support::http;
 use support::member::{Member, Programs, Url};
 use support::process::Signal;
+use support::slow_disk::{Disk, Library};
 use tokio::task::block_in_place;
 use tokio::time::Instant;
 
@@ -22,7 +23,6 @@ use crate::history::{Record, Recorder, StartRecord};
 use crate::options::Quota;
 use crate::proxy::Proxy;
 use crate::quota::QUOTA_BYTES;
-use crate::slow_disk::{Disk, Library};
 
 /// Entries between snapshots, and entries retained after one. Both are small, so that a member needs a
 /// snapshot after a few seconds of downtime.

@@ -8,6 +8,7 @@ use rustix::process::Signal;
 use support::failure::Outcome;
 use support::namespaces::Cut;
 use support::random::Rng;
+use support::slow_disk::Disk;
 use tokio::sync::watch;
 use tokio::task::block_in_place;
 
@@ -21,7 +22,6 @@ use crate::partition::{self, Partition};
 use crate::proxy::Rule;
 use crate::rolling;
 use crate::schedule::{Fault, Shape, Turn, Who};
-use crate::slow_disk::Disk;
 
 /// Time limit for a member to transfer leadership and exit after SIGTERM.
 const STOP_LIMIT: Duration = Duration::from_secs(40);

@@ -36,7 +36,6 @@ mod report;
 mod rolling;
 mod sandbox;
 mod schedule;
-mod slow_disk;
 #[cfg(test)]
 mod synthetic;
 mod watch_check;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use support::namespaces::{Cut, Unplug};
 use support::random::Rng;
+use support::slow_disk::Disk;
 
 use crate::cluster::Program;
-use crate::slow_disk::Disk;
 
 /// The target of a fault. The leader is looked up when the fault is injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -19,4 +19,5 @@ pub mod ports;
 pub mod process;
 pub mod program;
 pub mod random;
+pub mod slow_disk;
 pub mod wait;

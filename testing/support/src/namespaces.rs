@@ -133,6 +133,24 @@ impl Machine {
             Cut::Refused => format!("-n {name} route del blackhole {to}/32"),
         })
     }
+
+    /// Loses a random share of the packets that this machine sends to `to`. Needs iptables.
+    ///
+    /// The receiver drops them, because TCP would notice a drop on its own machine at once.
+    pub fn lose_packets(&self, to: &Machine, percent: u32) -> Outcome {
+        let (from, share) = (self.address, f64::from(percent) / 100.0);
+        to.iptables(&format!("-A INPUT -s {from} -m statistic --mode random --probability {share} -j DROP"))
+    }
+
+    /// Undoes every [`Machine::lose_packets`] towards this machine.
+    pub fn receive_all_packets(&self) -> Outcome {
+        self.iptables("-F INPUT")
+    }
+
+    fn iptables(&self, arguments: &str) -> Outcome {
+        let line = format!("{} iptables -w {arguments}", self.launcher()[1..].join(" "));
+        run("nsenter", &line.split(' ').collect::<Vec<_>>())
+    }
 }
 
 /// Runs `ip` with arguments that are separated by spaces.

@@ -3,13 +3,11 @@
 use super::timeline::STEP;
 use super::{KILLED, LIMIT_MIB, LISTS, MARGIN, MEMORY_SERIES, P99_SERIES};
 use crate::results::{Figures, Record, series};
+use crate::svg::{self, INK, SIDES, line, text};
 
 /// The picture's name in `docs`.
 pub const FILE: &str = "overload.svg";
 
-/// The name and the colour of each server.
-const SIDES: [(&str, &str); 2] = [("Go's etcd", "#d55e00"), ("Kelson", "#0072b2")];
-const INK: &str = "#333";
 const LEFT: f64 = 70.0;
 const WIDTH: f64 = 660.0;
 const PANEL_HEIGHT: f64 = 180.0;
@@ -46,11 +44,12 @@ pub fn draw(record: &Record) -> String {
     let sides = record.runs.first().map_or(&[][..], Vec::as_slice);
     let steps = sides.iter().map(|side| series(side, MEMORY_SERIES).len()).max().unwrap_or(0);
     let total_secs = (STEP * steps as u32).max(MARGIN).as_secs_f64();
-    let mut elements = vec![
-        r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 760 515" font-family="sans-serif" font-size="13">"#.to_owned(),
-        r#"<rect width="760" height="515" fill="white"/>"#.to_owned(),
-        text((LEFT + WIDTH / 2.0, 505.0), "middle", INK, &format!("Seconds since the start of {LISTS} lists")),
-    ];
+    let mut elements = vec![text(
+        (LEFT + WIDTH / 2.0, 505.0),
+        "middle",
+        INK,
+        &format!("Seconds since the start of {LISTS} lists"),
+    )];
     for ((name, colour), x) in SIDES.into_iter().zip([550.0, 660.0]) {
         elements.extend([
             line(&[(x, 22.0), (x + 20.0, 22.0)], colour, 2),
@@ -63,7 +62,7 @@ pub fn draw(record: &Record) -> String {
             elements.extend(panel.curve(side, colour, total_secs));
         }
     }
-    elements.join("\n") + "\n</svg>\n"
+    svg::document(760, 515, &elements)
 }
 
 impl Panel {
@@ -107,15 +106,6 @@ impl Panel {
         }
         elements
     }
-}
-
-fn line(points: &[(f64, f64)], colour: &str, width: u8) -> String {
-    let points = points.iter().map(|(x, y)| format!("{x:.1},{y:.1}")).collect::<Vec<_>>().join(" ");
-    format!(r#"<polyline points="{points}" fill="none" stroke="{colour}" stroke-width="{width}"/>"#)
-}
-
-fn text((x, y): (f64, f64), anchor: &str, colour: &str, words: &str) -> String {
-    format!(r#"<text x="{x:.1}" y="{y:.1}" text-anchor="{anchor}" fill="{colour}">{words}</text>"#)
 }
 
 #[cfg(test)]

@@ -4,20 +4,26 @@
 //! buffers WAL writes in the process until they are synced, which makes each kill a power cut for the WAL.
 //! Other files are written at once.
 //!
-//! Go programs bypass libc, so these faults do not apply to them.
+//! Go programs bypass libc. A launcher can delay their syncs, but the other faults do not apply to them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use support::failure::{During, Outcome};
+use crate::failure::{During, Outcome};
 
-const SOURCE: &str = include_str!("slow_disk.c");
+const SOURCES: [(&str, &str); 3] = [
+    ("control.h", include_str!("control.h")),
+    ("preload.c", include_str!("preload.c")),
+    ("launcher.c", include_str!("launcher.c")),
+];
 
 /// The simulated behaviour of a member's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Disk {
     pub sync_delay_ms: u32,
+    /// A further delay for the syncs of WAL segments only.
+    pub wal_sync_delay_ms: u32,
     pub write_delay_ms: u32,
     pub is_full: bool,
     /// Whether a kill loses unsynced WAL writes.
@@ -26,32 +32,42 @@ pub struct Disk {
 
 impl Default for Disk {
     fn default() -> Disk {
-        Disk { sync_delay_ms: 0, write_delay_ms: 0, is_full: false, loses_unsynced: true }
+        Disk {
+            sync_delay_ms: 0,
+            wal_sync_delay_ms: 0,
+            write_delay_ms: 0,
+            is_full: false,
+            loses_unsynced: true,
+        }
     }
 }
 
-/// The library that is preloaded, built once for a run.
+/// The library that is preloaded and the launcher, built once for a run.
 #[derive(Clone, Debug)]
 pub struct Library {
     library: PathBuf,
+    launcher: PathBuf,
     folder: PathBuf,
 }
 
 impl Library {
-    /// Compiles the library. Needs a C compiler, as the project itself does.
+    /// Compiles both into `folder`, an absolute path. Needs a C compiler, as the project itself does.
     pub fn build(folder: &Path) -> Outcome<Library> {
-        let (source, library) = (folder.join("slow_disk.c"), folder.join("slow_disk.so"));
-        fs::write(&source, SOURCE).during(source.display())?;
-        let mut compiler = Command::new("cc");
-        compiler.args(["-shared", "-fPIC", "-O1", "-Wall", "-o"]).args([&library, &source]).arg("-ldl");
-        support::process::output(&mut compiler).during("cc")?;
-        Ok(Library { library, folder: folder.to_owned() })
+        let folder = folder.join("slow-disk");
+        fs::create_dir_all(&folder).during(folder.display())?;
+        SOURCES.iter().try_for_each(|(name, text)| fs::write(folder.join(name), text).during(name))?;
+        for arguments in ["-shared -fPIC -o preload.so preload.c -ldl", "-pthread -o launcher launcher.c"] {
+            let mut compiler = Command::new("cc");
+            compiler.current_dir(&folder).args(["-O1", "-Wall"]).args(arguments.split(' '));
+            crate::process::output(&mut compiler).during("cc")?;
+        }
+        Ok(Library { library: folder.join("preload.so"), launcher: folder.join("launcher"), folder })
     }
 
     /// Sets a member's disk behaviour, with immediate effect on a running member.
     pub fn set(&self, slot: usize, disk: Disk) -> Outcome {
         let flags = [u32::from(disk.is_full), u32::from(disk.loses_unsynced)];
-        let numbers = [disk.sync_delay_ms, disk.write_delay_ms, flags[0], flags[1]];
+        let numbers = [disk.sync_delay_ms, disk.write_delay_ms, flags[0], flags[1], disk.wal_sync_delay_ms];
         let bytes: Vec<u8> = numbers.iter().flat_map(|number| number.to_ne_bytes()).collect();
         // Overwrite in place, because the member has the file mapped.
         let path = self.control(slot);
@@ -64,8 +80,18 @@ impl Library {
     pub fn environment(&self, slot: usize, data: &Path) -> [(&'static str, PathBuf); 3] {
         [
             ("LD_PRELOAD", self.library.clone()),
-            ("CHAOS_DISK", self.control(slot)),
-            ("CHAOS_DISK_FOLDER", data.to_owned()),
+            ("SLOW_DISK", self.control(slot)),
+            ("SLOW_DISK_FOLDER", data.to_owned()),
+        ]
+    }
+
+    /// Returns a command line that executes its further arguments with delayed syncs. It works for any program, and
+    /// ignores all of [`Disk`] except `sync_delay_ms`.
+    pub fn launcher(&self, slot: usize) -> [String; 3] {
+        [
+            "env".to_owned(),
+            format!("SLOW_DISK={}", self.control(slot).display()),
+            self.launcher.display().to_string(),
         ]
     }
 
@@ -127,11 +153,24 @@ mod tests {
         assert!(bench.write(&bench.data.with_file_name("c")).0);
     }
 
+    #[test]
+    fn the_launcher_delays_syncs_and_lets_them_succeed() {
+        let bench = Bench::new();
+        bench.library.set(0, Disk { sync_delay_ms: 200, ..Disk::default() }).unwrap();
+        let [program, arguments @ ..] = bench.library.launcher(0);
+        let mut command = Command::new(program);
+        command.args(arguments).args(["dd", "if=/dev/zero", "of=a", "count=1", "conv=fdatasync"]);
+        let started = std::time::Instant::now();
+        crate::process::output(command.current_dir(&bench.data)).unwrap();
+        // A busy machine can only lengthen the time.
+        assert!(started.elapsed().as_millis() >= 200);
+    }
+
     /// Re-executes itself with the library preloaded, and then writes through `RealDisk`.
     #[test]
     fn a_full_disk_refuses_the_writes_and_reservations_of_the_server() {
         use disk::{Disk as _, OpenMode, RealDisk};
-        if let Some(data) = std::env::var_os("CHAOS_DISK_FOLDER") {
+        if let Some(data) = std::env::var_os("SLOW_DISK_FOLDER") {
             let file = RealDisk.open(&Path::new(&data).join("segment"), OpenMode::CreateNew).unwrap();
             assert!(disk::is_full(&file.write_at(b"a", 0).unwrap_err()));
             assert!(disk::is_full(&file.allocate(4096).unwrap_err()));

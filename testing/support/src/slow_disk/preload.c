@@ -1,46 +1,31 @@
 /* Preloaded into a member. Intercepts libc's file calls to delay them or to simulate a full disk.
  *
- * CHAOS_DISK names a file that holds a `struct control` and is shared with the harness. If `loses_unsynced`
- * is set, WAL writes are buffered in the process, so that a kill loses them as a power cut would. They are
- * flushed when the process syncs, reads or closes the file. Only files under CHAOS_DISK_FOLDER are affected,
- * not log output or sockets.
+ * If `loses_unsynced` is set, WAL writes are buffered in the process, so that a kill loses them as a power cut
+ * would. They are flushed when the process syncs, reads or closes the file. Only files under SLOW_DISK_FOLDER
+ * are affected, not log output or sockets.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
-#include <fcntl.h>
 #include <pthread.h>
-#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/types.h>
 #include <sys/uio.h>
-#include <time.h>
 #include <unistd.h>
 
-struct control {
-  volatile uint32_t sync_delay_ms;
-  volatile uint32_t write_delay_ms;
-  volatile uint32_t is_full;
-  volatile uint32_t loses_unsynced;
-};
+#include "control.h"
 
 static struct control nothing;
 static struct control *control = &nothing;
 static const char *folder = "";
 
 __attribute__((constructor)) static void attach(void) {
-  const char *path = getenv("CHAOS_DISK");
-  const char *about = getenv("CHAOS_DISK_FOLDER");
-  if (path == NULL || about == NULL) return;
-  int fd = open(path, O_RDWR | O_CLOEXEC);
-  if (fd < 0) return;
-  void *shared = mmap(NULL, sizeof(struct control), PROT_READ, MAP_SHARED, fd, 0);
-  close(fd);
-  if (shared == MAP_FAILED) return;
+  const char *about = getenv("SLOW_DISK_FOLDER");
+  struct control *shared = map_control();
+  if (about == NULL || shared == NULL) return;
   folder = about;
   control = shared;
 }
@@ -59,14 +44,9 @@ static int lies_in(int fd, const char *ending) {
 
 static int is_ours(int fd) { return lies_in(fd, ""); }
 
-static void wait_ms(uint32_t ms) {
-  struct timespec left = {ms / 1000, (ms % 1000) * 1000000L};
-  while (nanosleep(&left, &left) != 0 && errno == EINTR) {
-  }
-}
-
 static void before_sync(int fd) {
   if (control->sync_delay_ms != 0 && is_ours(fd)) wait_ms(control->sync_delay_ms);
+  if (control->wal_sync_delay_ms != 0 && lies_in(fd, ".wal")) wait_ms(control->wal_sync_delay_ms);
 }
 
 /* Applies the write delay. Returns 1 and sets errno if the write must fail. */
