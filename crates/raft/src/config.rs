@@ -44,6 +44,9 @@ pub struct Config {
     pub max_uncommitted_bytes: u64,
     /// Maximum size of the entries handed out and not yet reported as applied. 0 means `max_size_per_msg`.
     pub max_committed_bytes_per_ready: u64,
+    /// How many committed entries may be handed out for applying before they are durable on this member. Above 0, the
+    /// driver must store no applied state past [`crate::RawNode::durable_commit`].
+    pub apply_ahead_entries: u64,
     /// On a restart, the last index that the application has already applied.
     pub applied: Index,
     pub read_only: ReadOnlyOption,
@@ -72,6 +75,7 @@ impl Config {
             max_inflight_bytes: 0,
             max_uncommitted_bytes: 0,
             max_committed_bytes_per_ready: 0,
+            apply_ahead_entries: 0,
             applied: Index::ZERO,
             read_only: ReadOnlyOption::Safe,
             disable_proposal_forwarding: false,

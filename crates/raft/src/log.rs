@@ -20,6 +20,8 @@ pub(crate) struct Log<S> {
     applying_bytes_max: u64,
     applying_bytes: u64,
     applying_paused: bool,
+    /// See [`crate::Config::apply_ahead_entries`].
+    pub apply_ahead_entries: u64,
 }
 
 impl<S: Storage> Log<S> {
@@ -35,6 +37,7 @@ impl<S: Storage> Log<S> {
             applying_bytes_max,
             applying_bytes: 0,
             applying_paused: false,
+            apply_ahead_entries: 0,
         }
     }
 
@@ -244,9 +247,14 @@ impl<S: Storage> Log<S> {
         self.unstable.snapshot().is_some()
     }
 
-    /// Returns the last index that is both committed and locally durable.
+    /// See [`crate::RawNode::durable_commit`].
+    pub fn durable_commit(&self) -> Option<Index> {
+        (!self.has_snapshot_to_install()).then(|| self.committed.min(self.unstable.offset().prev()))
+    }
+
+    /// Returns the last committed index that is not too far past the durable entries.
     fn appliable(&self) -> Index {
-        self.committed.min(self.unstable.offset().prev())
+        self.committed.min(self.unstable.offset().prev().plus(self.apply_ahead_entries))
     }
 
     /// Returns true if the apply window holds back committed entries.
@@ -297,7 +305,8 @@ impl<S: Storage> Log<S> {
     pub fn stable_to(&mut self, id: EntryId) {
         let before = self.unstable.offset();
         self.unstable.stable_to(id);
-        if self.unstable.offset() != before {
+        // An entry that was applied before it was durable may be compacted already.
+        if self.unstable.offset() != before && id.index >= self.storage.first_index().prev() {
             assert!(
                 self.storage.term(id.index) == Ok(id.term),
                 "entry {id} was reported durable, but the storage holds {:?} there",

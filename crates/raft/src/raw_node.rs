@@ -400,6 +400,12 @@ impl<S: Storage> RawNode<S> {
         self.raft.log.applying()
     }
 
+    /// Returns the last index that is both committed and durable on this member. It never decreases. Returns `None`
+    /// while a snapshot is being written, because the log before that snapshot is no longer tracked.
+    pub fn durable_commit(&self) -> Option<Index> {
+        self.raft.log.durable_commit()
+    }
+
     /// Returns the last index of the log, durable or not.
     pub fn last_index(&self) -> Index {
         self.raft.log.last_index()

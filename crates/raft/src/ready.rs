@@ -19,8 +19,8 @@ pub struct Ready {
     pub send_now: Vec<Message>,
     /// State to make durable, in the order of the `Ready`s.
     pub persist: Option<Persist>,
-    /// Entries to apply, in order: committed, and durable here. Report them with
-    /// [`crate::RawNode::applied`].
+    /// Entries to apply, in order: committed, and durable here unless [`crate::Config::apply_ahead_entries`] is set.
+    /// Report them with [`crate::RawNode::applied`].
     pub committed: Vec<Entry>,
 }
 

@@ -170,13 +170,21 @@ impl Checker {
         Ok(())
     }
 
-    /// Checks that the entries released for applying are on the member's disk.
-    pub fn handed_out(&self, member: &Member, committed: &[EntryId]) -> Result<(), Violation> {
-        match committed.iter().find(|entry| !member.holds_durably(entry.index, entry.term)) {
+    /// Checks that the member's disk holds the commit index that it calls durable, and that the entries released for
+    /// applying are at most `ahead` past it.
+    pub fn handed_out(&self, member: &Member, committed: &[EntryId], ahead: u64) -> Result<(), Violation> {
+        let Some(node) = member.running.as_ref().map(|running| &running.node) else { return Ok(()) };
+        let Some(durable) = node.durable_commit() else { return Ok(()) };
+        if node.entry_term(durable).is_some_and(|term| !member.holds_durably(durable, term)) {
+            let what =
+                format!("member {} calls entry {durable} durable, which is not on its disk", member.id);
+            return violation("durable before stored", what);
+        }
+        match committed.iter().find(|entry| entry.index > durable.plus(ahead)) {
             None => Ok(()),
             Some(entry) => violation(
                 "durable before applied",
-                format!("member {} is to apply entry {entry}, which is not on its disk", member.id),
+                format!("member {} is to apply entry {entry}, but its disk ends at {durable}", member.id),
             ),
         }
     }

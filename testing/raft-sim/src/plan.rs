@@ -96,6 +96,7 @@ impl Plan {
             disable_proposal_forwarding: rng.chance(100),
             step_down_on_removal: rng.chance(500),
             election_ticks: rng.pick(&[5, 10]),
+            apply_ahead_entries: rng.pick(&[0, 2, 10_000]),
             ..Config::new(1)
         };
         let plan = Plan {

@@ -81,7 +81,8 @@ impl<S: Storage> Raft<S> {
         let limits =
             InflightLimits { count_max: config.max_inflight_msgs, bytes_max: config.inflight_bytes_max() };
         let mut tracker = Tracker::new(limits);
-        let log = Log::new(storage, config.applying_bytes_max());
+        let mut log = Log::new(storage, config.applying_bytes_max());
+        log.apply_ahead_entries = config.apply_ahead_entries;
         (tracker.config, tracker.progress) =
             Changer::restore(limits, log.last_index(), &state.conf_state).map_err(StartError::ConfState)?;
         let mut raft = Raft {

@@ -336,7 +336,11 @@ impl Timeline {
             for (term_before, entries) in &output.appended {
                 self.checker.appended(at as u64 + 1, *term_before, entries)?;
             }
-            self.checker.handed_out(&self.members[at], &output.committed)?;
+            self.checker.handed_out(
+                &self.members[at],
+                &output.committed,
+                self.plan.raft.apply_ahead_entries,
+            )?;
             self.send(at, output.messages)?;
             self.start_sync(at);
             if !self.members[at].has_entry_to_apply() {

@@ -340,7 +340,7 @@ impl World {
         for (term_before, entries) in &output.appended {
             self.checker.appended(id, *term_before, entries)?;
         }
-        self.checker.handed_out(&self.members[at], &output.committed)?;
+        self.checker.handed_out(&self.members[at], &output.committed, self.plan.raft.apply_ahead_entries)?;
         // A late answer to an inquiry has a longer context. The server ignores it, too.
         for read in output.reads.iter().filter(|read| read.request_context.len() == size_of::<u64>()) {
             self.checker.read_answered(id, read)?;

@@ -116,3 +116,23 @@ fn a_restart_rejects_inconsistent_state() {
     assert!(matches!(error, StartError::AppliedOutOfRange { .. }));
     assert!(RawNode::new(Config::new(0), MemoryStorage::new()).is_err());
 }
+
+#[test]
+fn a_follower_applies_a_limited_number_of_entries_before_its_own_sync() {
+    let mut cluster = Cluster::with(3, |config| config.apply_ahead_entries = 2);
+    cluster.elect(1);
+    let follower = cluster.node(2);
+    let entries =
+        (2..=4).map(|index| Entry { term: Term(1), index: Index(index), ..Entry::default() }).collect();
+    let append = message(MessageType::App, 1, 2, 1);
+    follower
+        .step(Message { index: Index(1), log_term: Term(1), entries, commit: Index(4), ..append })
+        .unwrap();
+    let ready = follower.ready();
+    assert_eq!(ready.committed.iter().map(|entry| entry.index.0).collect::<Vec<_>>(), [2, 3]);
+    assert!(ready.send_now.is_empty(), "the acknowledgement still waits");
+    assert_eq!(follower.durable_commit(), Some(Index(1)));
+    let _ = write(follower, ready.persist.unwrap());
+    assert_eq!(follower.durable_commit(), Some(Index(4)));
+    assert_eq!(follower.ready().committed.len(), 1);
+}
