@@ -11,6 +11,7 @@ mod parallel;
 mod prefetch;
 mod real;
 pub mod syscall_filter;
+mod tcp_counters;
 mod uncached;
 mod unreadable_page;
 
@@ -19,6 +20,7 @@ pub use mem::MemDisk;
 pub use parallel::on_all_cores;
 pub use prefetch::prefetch_cache_lines;
 pub use real::RealDisk;
+pub use tcp_counters::{TcpCounters, tcp_counters};
 pub use unreadable_page::{UnreadablePage, on_unreadable_page};
 
 use std::io;

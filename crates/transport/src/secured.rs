@@ -2,6 +2,7 @@
 //! are compiled once.
 
 use std::io::{self, IoSlice, Write};
+use std::os::fd::{AsFd, OwnedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -9,10 +10,26 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
 
 use crate::accept::Raw;
+use crate::listen::Stream;
 
 pub enum Secured {
     Plain(Raw),
     Tls(Box<TlsStream<Raw>>),
+}
+
+impl Secured {
+    /// Returns a second descriptor of the socket, which keeps the connection open. Returns `None` for a Unix socket, or if
+    /// the process has no descriptor left.
+    pub fn duplicate_tcp_socket(&self) -> Option<OwnedFd> {
+        let raw = match self {
+            Secured::Plain(raw) => raw,
+            Secured::Tls(stream) => stream.get_ref().0,
+        };
+        match raw.get_ref() {
+            Stream::Tcp(socket) => socket.as_fd().try_clone_to_owned().ok(),
+            Stream::Unix(_) => None,
+        }
+    }
 }
 
 /// A stream to a client.

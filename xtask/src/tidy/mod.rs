@@ -25,7 +25,7 @@ pub const COMMAND: Command = Command {
     run: |_| check(),
 };
 
-const CORES: [&str; 13] = [
+const CORES: [&str; 14] = [
     "raft",
     "wal",
     "bolt",
@@ -39,11 +39,12 @@ const CORES: [&str; 13] = [
     "k8s",
     "usage",
     "space",
+    "links",
 ];
 
 /// A crate may depend on crates of a lower rank, and cores may depend on each other. Every shipped crate must
 /// be listed here. Crates that are not shipped may depend on all of them.
-const RANKS: [(&str, u32); 27] = [
+const RANKS: [(&str, u32); 28] = [
     ("golang", 0),
     ("proto", 0),
     ("disk", 0),
@@ -60,6 +61,7 @@ const RANKS: [(&str, u32); 27] = [
     ("k8s", 1),
     ("usage", 1),
     ("space", 1),
+    ("links", 1),
     ("cobra", 1),
     ("transport", 2),
     ("jwt", 2),

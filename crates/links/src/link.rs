@@ -1,0 +1,127 @@
+//! One member's link to one peer.
+//!
+//! | a link is | if |
+//! |---|---|
+//! | up | the peer has echoed a report that is at most an election timeout old |
+//! | sound | it is up, and neither end sends more than 2 % of its packets again |
+//! | lossy | one end sends 10 % or more of its packets again |
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use raft::{NodeId, Term};
+
+use crate::report::{Packets, Report, View, millis};
+
+/// Packets are counted over this many election timeouts.
+const WINDOW_TIMEOUTS: u32 = 2;
+const SOUND_PERCENT_MAX: u64 = 2;
+const LOSSY_PERCENT_MIN: u64 = 10;
+/// An idle link carries so few packets that one or two losses prove nothing.
+const LOSSY_PACKETS_MIN: u32 = 4;
+/// A link's trouble is over once the link has been sound for this many election timeouts.
+pub const SETTLED_TIMEOUTS: u32 = 10;
+
+#[derive(Debug)]
+pub struct Link {
+    timeout: Duration,
+    /// The peer's last report.
+    pub report: Option<Report>,
+    /// When the newest report was sent that the peer has echoed.
+    answered: Option<Duration>,
+    /// The packets to the peer within the window, by tick.
+    outgoing: VecDeque<(Duration, Packets)>,
+    /// The packets from the peer within the window, as of its last report.
+    incoming: Packets,
+    sound_since: Option<Duration>,
+    /// When the link first stopped being sound since it was last settled.
+    pub troubled_since: Option<Duration>,
+}
+
+impl Link {
+    pub fn new(election_timeout: Duration) -> Link {
+        Link {
+            timeout: election_timeout,
+            report: None,
+            answered: None,
+            outgoing: VecDeque::new(),
+            incoming: Packets::default(),
+            sound_since: None,
+            troubled_since: None,
+        }
+    }
+
+    pub fn tick(&mut self, now: Duration, packets: Packets) {
+        let window = self.timeout * WINDOW_TIMEOUTS;
+        self.outgoing.retain(|(at, _)| now - *at < window);
+        self.outgoing.push_back((now, packets));
+        if self.is_up(now) && self.loss_percent() <= SOUND_PERCENT_MAX {
+            if now - *self.sound_since.get_or_insert(now) >= self.timeout * SETTLED_TIMEOUTS {
+                self.troubled_since = None;
+            }
+        } else if self.sound_since.take().is_some() {
+            self.troubled_since.get_or_insert(now);
+        }
+    }
+
+    pub fn receive(&mut self, now: Duration, me: NodeId, report: Report) {
+        if let Some(view) = report.view_of(me) {
+            self.incoming = view.packets;
+            // An echo from the future belongs to this member's previous process.
+            let echo = view.echo_millis.map(Duration::from_millis).filter(|echo| *echo <= now);
+            self.answered = self.answered.max(echo);
+        }
+        self.report = Some(report);
+    }
+
+    pub fn view(&self, peer: NodeId, now: Duration) -> View {
+        View {
+            peer,
+            echo_millis: self.report.as_ref().map(|report| report.sent_at_millis),
+            silent_millis: millis(self.silent_for(now)),
+            sound_millis: self.sound_for(now).map(millis),
+            packets: self.outgoing(),
+        }
+    }
+
+    pub fn term_sought(&self) -> Term {
+        Term(self.report.as_ref().map_or(0, |report| report.term_sought))
+    }
+
+    /// Returns the age of the newest report that the peer has echoed. The peer's own report is younger than that.
+    pub fn silent_for(&self, now: Duration) -> Duration {
+        self.answered.map_or(Duration::MAX, |answered| now - answered)
+    }
+
+    pub fn is_up(&self, now: Duration) -> bool {
+        self.silent_for(now) <= self.timeout
+    }
+
+    pub fn sound_for(&self, now: Duration) -> Option<Duration> {
+        self.sound_since.map(|since| now - since)
+    }
+
+    /// Returns how long the link has had trouble: zero if it has none, and the maximum if it was never sound.
+    pub fn troubled_for(&self, now: Duration) -> Duration {
+        match (self.troubled_since, self.sound_since) {
+            (Some(since), _) => now - since,
+            (None, Some(_)) => Duration::ZERO,
+            (None, None) => Duration::MAX,
+        }
+    }
+
+    pub fn is_lossy(&self) -> bool {
+        let is_lossy =
+            |it: Packets| it.resent >= LOSSY_PACKETS_MIN && it.resent_percent() >= LOSSY_PERCENT_MIN;
+        is_lossy(self.outgoing()) || is_lossy(self.incoming)
+    }
+
+    /// Returns the share of packets that are sent again, in the worse direction.
+    pub fn loss_percent(&self) -> u64 {
+        self.outgoing().resent_percent().max(self.incoming.resent_percent())
+    }
+
+    fn outgoing(&self) -> Packets {
+        self.outgoing.iter().fold(Packets::default(), |sum, (_, packets)| sum.plus(*packets))
+    }
+}
