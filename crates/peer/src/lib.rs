@@ -39,6 +39,7 @@ mod in_flight;
 mod kept_hashes;
 mod listener;
 mod local;
+mod meter;
 mod metrics;
 mod network;
 mod outlet;

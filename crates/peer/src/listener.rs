@@ -202,7 +202,7 @@ async fn serve_http(
                     let parts = connection.into_parts();
                     // Bytes after a stream request violate the protocol, and the connection is dropped.
                     if parts.read_buf.is_empty() {
-                        stream::serve_on(&local, admitted, Box::new(parts.io.into_inner())).await;
+                        stream::serve_on(&local, admitted, parts.io.into_inner()).await;
                     }
                     Ok(())
                 }

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::HeaderValue;
+use links::Packets;
 use membership::{ClusterId, Member, MemberId};
 use parking_lot::Mutex;
 use prometheus::Registry;
 use raft::Message;
 use server::{
-    Activity, Asked, Fitness, HashKvAnswer, KeptHashes, Network, RemoteCluster, RemoteVersion, Server,
+    Activity, Asked, Fitness, HashKvAnswer, KeptHashes, Network, Note, RemoteCluster, RemoteVersion, Server,
     SnapshotReader,
 };
 use tokio::runtime::Builder;
@@ -137,6 +138,18 @@ impl Network for PeerNetwork {
 
     fn has_room(&self, to: MemberId, bytes: u64) -> bool {
         self.peers.has_room(to, bytes)
+    }
+
+    fn send_notes(&self, notes: Vec<(MemberId, Note)>) {
+        self.peers.send_notes(notes);
+    }
+
+    fn carries_notes(&self, to: MemberId) -> bool {
+        self.peers.known(to).is_some_and(|peer| peer.has_message_stream())
+    }
+
+    fn take_packets(&self, to: MemberId) -> Packets {
+        self.peers.known(to).map(|peer| peer.take_packets()).unwrap_or_default()
     }
 
     fn send_snapshot(&self, message: Message, image: SnapshotReader) {

@@ -384,7 +384,7 @@ mod tests {
             loop {
                 match self.decoder.next().unwrap() {
                     Some(Frame::Message(message)) => return message.index.0,
-                    Some(Frame::Heartbeat) => {}
+                    Some(Frame::Heartbeat | Frame::Note(_)) => {}
                     None => {
                         let mut bytes = BytesMut::new();
                         assert!(self.pipe.read_buf(&mut bytes).await.unwrap() > 0, "the stream has ended");

@@ -1,17 +1,21 @@
 //! One peer: its URLs, its outgoing channels and its connection status.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use links::Packets;
 use membership::MemberId;
 use parking_lot::Mutex;
 use raft::{Message, MessageType};
+use server::Note;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::activity::{Activity, Contact};
+use crate::codec::note;
 use crate::local::Local;
+use crate::meter::Meter;
 use crate::metrics::UNKNOWN_LABEL;
 use crate::outlet::{Enqueued, Outlet};
 use crate::stream_kind::StreamKind;
@@ -42,6 +46,8 @@ pub struct Peer {
     preferred: AtomicUsize,
     message_stream: Slot,
     append_stream: Slot,
+    /// The meters of the outgoing streams. Each ends with its stream.
+    meters: Mutex<Vec<Weak<Meter>>>,
     pipeline: mpsc::Sender<Message>,
     pipeline_inbox: Mutex<Option<mpsc::Receiver<Message>>>,
     activity: Mutex<Activity>,
@@ -68,6 +74,7 @@ impl Peer {
             preferred: AtomicUsize::new(0),
             message_stream: Slot::default(),
             append_stream: Slot::default(),
+            meters: Mutex::default(),
             pipeline,
             pipeline_inbox: Mutex::new(Some(inbox)),
             activity: Mutex::default(),
@@ -189,6 +196,31 @@ impl Peer {
             Ok(()) => Enqueued::Queued,
             Err(_) => Enqueued::Dropped,
         }
+    }
+
+    /// Queues a note on the message stream. Drops it if that stream is closed or full.
+    pub fn enqueue_note(&self, note: Note) {
+        enqueue_on(&self.message_stream, note::wrap(note)).ok();
+    }
+
+    pub fn has_message_stream(&self) -> bool {
+        self.message_stream.lock().is_some()
+    }
+
+    pub fn add_meter(&self, meter: &Arc<Meter>) {
+        let mut meters = self.meters.lock();
+        meters.retain(|meter| meter.strong_count() > 0);
+        meters.push(Arc::downgrade(meter));
+    }
+
+    /// Returns the packets of the outgoing streams since the last call.
+    pub fn take_packets(&self) -> Packets {
+        let meters = self.meters.lock();
+        meters
+            .iter()
+            .filter_map(Weak::upgrade)
+            .map(|meter| meter.take())
+            .fold(Packets::default(), Packets::plus)
     }
 
     /// Returns true if [`Peer::enqueue`] would accept a message, other than an append, with a payload of
@@ -353,6 +385,13 @@ mod tests {
         peer.enqueue(message(MessageType::AppResp));
         assert_eq!(pipeline.try_recv().unwrap().kind, MessageType::Prop);
         assert_eq!(pipeline.try_recv().unwrap().kind, MessageType::AppResp);
+    }
+
+    #[test]
+    fn a_note_is_never_posted() {
+        let peer = peer();
+        peer.enqueue_note(Note::Proposal { term: raft::Term(2), data: "request".into() });
+        assert!(!peer.has_message_stream() && peer.take_pipeline_inbox().unwrap().is_empty());
     }
 
     #[test]

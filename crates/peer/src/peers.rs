@@ -6,6 +6,7 @@ use std::sync::Arc;
 use membership::MemberId;
 use parking_lot::RwLock;
 use raft::Message;
+use server::Note;
 
 use crate::local::Local;
 use crate::metrics::UNKNOWN_LABEL;
@@ -46,6 +47,17 @@ impl Peers {
             self.enqueue(message);
         }
         self.table.read().all().for_each(|peer| peer.try_flush());
+    }
+
+    /// Works like [`Peers::send`].
+    pub fn send_notes(&self, notes: Vec<(MemberId, Note)>) {
+        let table = self.table.read();
+        for (to, note) in notes {
+            if let Some(peer) = table.known.get(&to) {
+                peer.enqueue_note(note);
+            }
+        }
+        table.known.values().for_each(|peer| peer.try_flush());
     }
 
     /// Returns [`Peer::has_room`], or true if there is no such peer.

@@ -211,6 +211,11 @@ async fn read_frames(
                 Ok(None) => break Ok(()),
                 Ok(Some(Frame::Heartbeat)) => {}
                 Ok(Some(Frame::Message(message))) => deliver(local, peer.id, *message),
+                Ok(Some(Frame::Note(note))) => {
+                    if local.server().receive_note(peer.id, note).is_err() {
+                        local.metrics.received_failures.with_label_values(&[&peer.id.to_string()]).inc();
+                    }
+                }
                 Err(error) => break Err(error),
             }
         };

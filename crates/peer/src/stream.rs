@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use http::HeaderMap;
+use transport::Secured;
 
 use crate::activity::Contact;
 use crate::body::Body;
 use crate::local::Local;
+use crate::meter::Meter;
 use crate::outlet::{Framing, Outlet, Timers, Wire};
 use crate::peer::Peer;
 use crate::stream_kind::StreamKind;
@@ -26,9 +28,11 @@ pub struct Admitted {
 
 /// Serves a stream directly on a connection taken over from hyper, starting with the response head. Returns
 /// when the stream ends.
-pub async fn serve_on(local: &Arc<Local>, admitted: Admitted, wire: Box<dyn Wire>) {
+pub async fn serve_on(local: &Arc<Local>, admitted: Admitted, wire: Secured) {
     let Admitted { peer, kind, headers } = admitted;
-    let outlet = attach(local, &peer, kind, wire, head_of_chunks(&headers), Framing::Chunks);
+    let meter = wire.duplicate_tcp_socket().map(|socket| Arc::new(Meter::new(socket)));
+    meter.iter().for_each(|meter| peer.add_meter(meter));
+    let outlet = attach(local, &peer, kind, Box::new(wire), head_of_chunks(&headers), Framing::Chunks);
     serve(local, &peer, kind, &outlet).await;
 }
 

@@ -29,7 +29,7 @@ pub use error::Error;
 pub use jwt::Jwt;
 pub use lease::{CHECKPOINT_INTERVAL as LEASE_CHECKPOINT_INTERVAL, LeaseId};
 pub use membership::{Machine, MemberId, Repair};
-pub use network::{AskError, Asked, ConnectionLoss, Network, NoNetwork, RemoteCluster, RemoteVersion};
+pub use network::{AskError, Asked, ConnectionLoss, Network, NoNetwork, Note, RemoteCluster, RemoteVersion};
 pub use requests::access::Credentials;
 pub use requests::from_peers::{ReceiveError, SnapshotWriter};
 pub use requests::leases::{LeaseKeys, LeaseTimes};

@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lease::LeaseId;
+use links::{Packets, Report};
 use membership::{ClusterId, Member, MemberId, Version};
-use raft::Message;
+use raft::{Message, Term};
 use space::Activity;
 
 use crate::state::answers::{HashKvAnswer, KeptHashes};
@@ -34,6 +35,19 @@ pub trait Network: Send + Sync + 'static {
     /// proposal is rejected instead of being lost silently.
     fn has_room(&self, _to: MemberId, _bytes: u64) -> bool {
         true
+    }
+
+    /// Sends each note to its member. A note is dropped unless [`Network::carries_notes`], or if its queue is full.
+    fn send_notes(&self, _notes: Vec<(MemberId, Note)>) {}
+
+    /// Returns whether a connection for notes to a member is open. That member may still ignore them.
+    fn carries_notes(&self, _to: MemberId) -> bool {
+        false
+    }
+
+    /// Returns the packets sent to a member since the last call.
+    fn take_packets(&self, _to: MemberId) -> Packets {
+        Packets::default()
     }
 
     /// Sends a `Snap` message with a snapshot of the database file. The result must be passed to
@@ -97,6 +111,17 @@ pub trait Network: Send + Sync + 'static {
         revision: i64,
         limit: Duration,
     ) -> Asked<HashKvAnswer>;
+}
+
+/// A message between members that is not raft's. etcd ignores it. It may be lost, but is never delivered twice.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Note {
+    Report(Report),
+    /// A forwarded request that only the leader of `term` may append.
+    Proposal {
+        term: Term,
+        data: Bytes,
+    },
 }
 
 /// A cluster as reported by one of its members.

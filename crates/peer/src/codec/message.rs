@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use raft::{Message, codec};
 
-use super::{Decode, Encode, Frame, FrameError, Inflow, checked_len};
+use super::{Decode, Encode, Frame, FrameError, Inflow, checked_len, note};
 
 const LEN_BYTES: usize = 8;
 
@@ -43,7 +43,7 @@ impl Decode for MessageDecoder {
         self.inflow.skip(LEN_BYTES);
         let message = codec::decode_message(self.inflow.take(len))?;
         Ok(Some(if message.is_link_heartbeat() {
-            Frame::Heartbeat
+            note::unwrap(message).map_or(Frame::Heartbeat, Frame::Note)
         } else {
             Frame::Message(Box::new(message))
         }))

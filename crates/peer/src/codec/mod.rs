@@ -9,12 +9,14 @@
 
 pub mod message;
 pub mod msgapp;
+pub mod note;
 
 use std::fmt;
 
 use bytes::{Buf, Bytes, BytesMut};
 use raft::Message;
 use raft::codec::CodecError;
+use server::Note;
 
 /// Maximum size of a message on a stream. Source: etcd `server/etcdserver/api/rafthttp/msg_codec.go`.
 pub const MESSAGE_BYTES_MAX: u64 = 512 << 20;
@@ -25,6 +27,7 @@ pub enum Frame {
     /// A keep-alive of the stream. It is not passed to raft.
     Heartbeat,
     Message(Box<Message>),
+    Note(Note),
 }
 
 /// A violation of the stream protocol.

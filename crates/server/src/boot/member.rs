@@ -343,6 +343,7 @@ fn share(
     let raft = RaftProgress::default();
     let applied = booted.applied();
     raft.set_applied(applied.index, applied.term);
+    raft.set_synced(applied.index);
     raft.set_committed(booted.hard_state.commit);
     raft.set_term(booted.hard_state.term);
     let member_id = booted.member_id;

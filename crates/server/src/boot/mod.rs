@@ -76,6 +76,9 @@ const UNCOMMITTED_BYTES_MAX: u64 = 256 << 20;
 /// would wait for the sending thread.
 const INFLIGHT_BYTES_MAX: u64 = 2 << 20;
 
+/// Limit on the committed entries that are applied before this member's log has synced them. They stay in memory until then.
+const APPLY_AHEAD_ENTRIES_MAX: u64 = 10_000;
+
 /// Everything a member starts with.
 pub struct Booted {
     pub member_id: MemberId,
@@ -401,6 +404,7 @@ impl Dir<'_> {
             prompt_elections: self.config.pre_vote,
             max_uncommitted_bytes: UNCOMMITTED_BYTES_MAX,
             max_inflight_bytes: INFLIGHT_BYTES_MAX,
+            apply_ahead_entries: APPLY_AHEAD_ENTRIES_MAX,
             applied: applied.index,
             ..raft::Config::new(member_id.0)
         };

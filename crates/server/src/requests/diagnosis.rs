@@ -67,6 +67,8 @@ impl Server {
         conditions.replace(ConditionKind::LowDisk, self.low_disk());
         conditions.replace(ConditionKind::Reserve, self.reserve());
         let log = self.slow_disk(&shared.files.log_syncs, &shared.local.config.wal_dir());
+        let unsynced = self.raft().applied().0.saturating_sub(self.raft().synced().0);
+        let log = log.map(|condition| condition.with("unsynced-entries-in-memory", unsynced));
         let database = self.slow_disk(&shared.files.database_syncs, &shared.local.config.snap_dir());
         conditions.replace(ConditionKind::SlowDisk, log.into_iter().chain(database));
         let pins = shared

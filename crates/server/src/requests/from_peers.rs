@@ -11,9 +11,9 @@ use disk::{Disk, File, OpenMode};
 use golang::number::human_bytes;
 use membership::MemberId;
 use prometheus::Histogram;
-use raft::{Index, Message, MessageType, SnapshotStatus};
+use raft::{Entry, Index, Message, MessageType, SnapshotStatus};
 
-use crate::network::ConnectionLoss;
+use crate::network::{ConnectionLoss, Note};
 use crate::requests::server::Server;
 use crate::stages::apply::check_proposed;
 use crate::state::inputs::RaftInput;
@@ -72,14 +72,28 @@ impl Server {
     /// batch.
     pub fn receive(&self, message: Message) -> Result<(), ReceiveError> {
         self.admits(&message)?;
-        if self.shared.consensus.to_raft.len() >= INBOX_MAX {
+        self.enqueue_received(RaftInput::Step(Box::new(message)))
+    }
+
+    /// Works like [`Server::receive`].
+    pub fn receive_note(&self, from: MemberId, note: Note) -> Result<(), ReceiveError> {
+        if let Note::Proposal { data, .. } = &note {
+            let entries = vec![Entry { data: data.clone(), ..Entry::default() }];
+            self.admits(&Message {
+                from: from.0,
+                entries,
+                ..Message::new(MessageType::Prop, self.member_id().0)
+            })?;
+        }
+        self.enqueue_received(RaftInput::Note { from, note })
+    }
+
+    fn enqueue_received(&self, input: RaftInput) -> Result<(), ReceiveError> {
+        let to_raft = &self.shared.consensus.to_raft;
+        if to_raft.len() >= INBOX_MAX {
             return Err(ReceiveError::Full);
         }
-        self.shared
-            .consensus
-            .to_raft
-            .enqueue(RaftInput::Step(Box::new(message)))
-            .map_err(|_| ReceiveError::Stopped)
+        to_raft.enqueue(input).map_err(|_| ReceiveError::Stopped)
     }
 
     /// Lets raft process the queued messages. A few are processed on this thread, because waking the raft

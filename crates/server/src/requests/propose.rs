@@ -11,11 +11,8 @@ use tokio::time::{Instant, timeout};
 use crate::error::Error;
 use crate::requests::server::Server;
 use crate::state::inputs::{Proposal, RaftInput};
+use crate::state::progress::APPLY_GAP_MAX;
 use crate::state::shared::Shared;
-
-/// Committed entries that may wait to be applied before new proposals are refused.
-/// Source: etcd `server/etcdserver/v3_server.go`.
-const APPLY_GAP_MAX: u64 = 5_000;
 
 /// Limit on pending proposals. Further proposals get "too many requests".
 const PROPOSALS_MAX: usize = 50_000;

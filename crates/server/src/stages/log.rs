@@ -229,6 +229,10 @@ impl LogStage {
             self.wal.leave_segment(damaged)?;
         }
         *self.files.log_health.synced_end.lock() = Some(self.wal.synced_end());
+        if flow == Flow::Stop {
+            // The raft stage has ended, and every entry that it handed out was in one of its writes.
+            self.consensus.raft.set_synced(Index::MAX);
+        }
         Ok(flow)
     }
 
@@ -331,7 +335,7 @@ impl LogStage {
         Ok(())
     }
 
-    /// Appends a commit index of at least `applied`. That is safe, because applied entries are committed and durable.
+    /// Appends a commit index of at least `applied`. That is safe, because the entries up to it are committed and written.
     fn raise_commit(&mut self, applied: Index) -> Result<(), wal::Error> {
         let hard_state = self.wal.hard_state();
         if hard_state.commit < applied {

@@ -16,7 +16,7 @@ use storage::{Applied, Write};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::Error;
-use crate::network::ConnectionLoss;
+use crate::network::{ConnectionLoss, Note};
 use crate::state::answers::Matched;
 use crate::state::file_hash::FileHasher;
 use crate::state::shared::Files;
@@ -33,6 +33,10 @@ pub enum RaftInput {
     },
     /// A message from another member.
     Step(Box<Message>),
+    Note {
+        from: MemberId,
+        note: Note,
+    },
     /// A message to the given peer could not be sent.
     Unreachable(MemberId),
     SnapshotSent {
@@ -180,6 +184,13 @@ pub struct Batch {
     pub unfolded: Option<Unfolded>,
 }
 
+impl Batch {
+    /// Returns the number of puts and deletes.
+    pub fn operations(&self) -> usize {
+        self.chunk.as_ref().map_or(0, |chunk| chunk.records().len()) + self.writes.len()
+    }
+}
+
 /// A guard that counts the bytes of a batch as applied, but not yet in the database file, until the guard is dropped.
 pub struct Unfolded {
     /// The size of the batch's log entries, which counts against the limit on memory.
@@ -205,7 +216,7 @@ impl Drop for Unfolded {
 }
 
 /// Input of the backend stage, apart from batches. A batch that was sent before an input is also received
-/// before that input.
+/// before that input, and the input waits until the log has synced that batch's entries.
 pub enum BackendInput {
     /// Write the storage version to the database file, and then publish the version. `None` marks a file of etcd 3.5.
     SetStorageVersion {

@@ -30,6 +30,8 @@ pub struct ServerMetrics {
     pub is_learner: IntGauge,
     pub leader_changes_seen: IntCounter,
     pub heartbeat_send_failures: IntCounter,
+    pub hand_overs: IntCounterVec,
+    pub proposals_repeated: IntCounter,
     pub slow_apply: IntCounter,
     pub slow_read_indexes: IntCounter,
     pub read_indexes_failed: IntCounter,
@@ -257,6 +259,15 @@ impl ServerMetrics {
                 .gauge("etcd_server_is_learner", "Whether this member is a learner. 1 is yes, 0 is no."),
             leader_changes_seen: make
                 .counter("etcd_server_leader_changes_seen_total", "Leader changes this member has seen."),
+            hand_overs: make.counters(
+                "kelson_hand_overs_total",
+                "Hand-overs of the leadership that this member began because of its disk or its links.",
+                &["reason"],
+            ),
+            proposals_repeated: make.counter(
+                "kelson_proposals_repeated_total",
+                "Writes that an earlier leader did not commit, and that were proposed again.",
+            ),
             heartbeat_send_failures: make.counter(
                 "etcd_server_heartbeat_send_failures_total",
                 "Heartbeats the leader sent late, likely because of a slow disk or a busy machine.",

@@ -7,7 +7,11 @@ use raft::{Index, Term};
 
 use crate::state::pins::FilePins;
 
-/// Written by the raft and apply stages. Each field is read separately, so several reads do not form a
+/// Committed entries that may wait to be applied before new proposals are refused.
+/// Source: etcd `server/etcdserver/v3_server.go`.
+pub const APPLY_GAP_MAX: u64 = 5_000;
+
+/// Written by the raft, log and apply stages. Each field is read separately, so several reads do not form a
 /// consistent snapshot.
 #[derive(Default)]
 pub struct RaftProgress {
@@ -15,9 +19,10 @@ pub struct RaftProgress {
     /// 0 if no leader is known.
     leader: AtomicU64,
     committed: AtomicU64,
+    synced: AtomicU64,
     applied: AtomicU64,
     applied_term: AtomicU64,
-    /// Whether the log stage has unfinished writes.
+    /// Whether the log stage has unfinished writes that will end soon.
     log_is_busy: AtomicBool,
     /// Whether raft holds back committed entries until it receives the applied index.
     waits_for_applied: AtomicBool,
@@ -53,6 +58,19 @@ impl RaftProgress {
         self.committed.fetch_max(index.0, Ordering::Relaxed);
     }
 
+    /// Returns the last committed index that this member's log has synced. The applied index may be higher.
+    pub fn synced(&self) -> Index {
+        Index(self.synced.load(Ordering::Acquire))
+    }
+
+    pub fn set_synced(&self, index: Index) {
+        self.synced.fetch_max(index.0, Ordering::Release);
+    }
+
+    pub fn is_behind_in_applying(&self) -> bool {
+        self.committed() > self.applied().plus(APPLY_GAP_MAX)
+    }
+
     /// Returns the index of the last entry included in the published view.
     pub fn applied(&self) -> Index {
         Index(self.applied.load(Ordering::Acquire))
@@ -67,7 +85,7 @@ impl RaftProgress {
         Term(self.applied_term.load(Ordering::Relaxed))
     }
 
-    /// Returns whether a write to the WAL is in progress. New proposals can be batched until that write ends.
+    /// Returns whether a write to the WAL is in progress and will end soon. New proposals can be batched until then.
     pub fn log_is_busy(&self) -> bool {
         self.log_is_busy.load(Ordering::Relaxed)
     }

@@ -8,13 +8,14 @@ use std::sync::atomic::Ordering;
 
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
 use mvcc::IndexCompactionState;
-use raft::Snapshot;
+use raft::{Snapshot, Term};
 
 use super::ApplyStage;
 use crate::background::DutyCycle;
 use crate::error::Error;
 use crate::stages::apply::old_members::corrections;
 use crate::state::inputs::{BackendInput, Installed, RaftInput, Restored};
+use crate::state::shared::{InFlight, Shared};
 
 /// An installation that is running on other threads.
 pub struct Installing {
@@ -106,11 +107,7 @@ impl ApplyStage {
         shared.store.hub.restore(revision);
         shared.consensus.raft.set_applied(applied.index, applied.term);
         shared.files.to_backend.send(BackendInput::Installed { unfinished_compaction }).ok();
-        // The snapshot replaces the log entries, so this member cannot know whether its pending proposals
-        // were committed. Fail them now instead of letting them time out.
-        shared.in_flight.waiters.answer_older(applied.term, &Err(Error::TimeoutLeaderFailure));
-        let begun = shared.in_flight.snapshot_begun.load(Ordering::Relaxed);
-        shared.in_flight.waiters.answer_before(begun, &Err(Error::Timeout));
+        give_up_proposals(&shared, applied.term);
         shared.in_flight.apply_waiters.reached(applied.index);
         self.to_raft
             .send(RaftInput::Applied { index: snapshot.index(), conf_state: self.conf_state.clone() })
@@ -136,4 +133,13 @@ impl ApplyStage {
             tracing::warn!(%error, "failed to start a thread to free the state that a snapshot replaced");
         }
     }
+}
+
+/// Fails the pending proposals that a snapshot of `term` may contain, instead of letting them time out. The snapshot
+/// replaces their entries, so this member cannot know whether they were committed, and must not propose them again.
+fn give_up_proposals(shared: &Shared, term: Term) {
+    let InFlight { waiters, snapshot_begun, .. } = &*shared.in_flight;
+    waiters.drop_requests();
+    waiters.answer_older(term, &Err(Error::TimeoutLeaderFailure));
+    waiters.answer_before(snapshot_begun.load(Ordering::Relaxed), &Err(Error::Timeout));
 }

@@ -26,7 +26,7 @@ use crate::error::Error;
 use crate::stages::commit_notices::CommitNotices;
 use crate::state::failure::FailureKind;
 use crate::state::inlet::{Flow, Inlet, TakesTurns};
-use crate::state::inputs::{ApplyInput, BackendInput, Batch, Installed, RaftInput, Unfolded};
+use crate::state::inputs::{ApplyInput, BackendInput, Batch, Installed, Proposal, RaftInput, Unfolded};
 use crate::state::shared::Shared;
 use crate::state::version::own_version;
 use install::Installing;
@@ -269,7 +269,7 @@ impl ApplyStage {
         assert!(applied <= committed, "applied index {applied} is past the commit index {committed}");
         self.publish(bytes)?;
         if self.applied.term > term_before {
-            self.give_up_older_proposals();
+            self.settle_older_proposals();
         }
         self.checkpoint_when_due();
         self.wait_for_backend();
@@ -294,13 +294,18 @@ impl ApplyStage {
         behind > FAR_BEHIND && !shared.consensus.is_leader() && !shared.consensus.is_alone()
     }
 
-    /// Fails the pending proposals of earlier terms, so that their clients need not wait for a timeout.
+    /// Repeats or fails the pending proposals of earlier terms, so that their clients need not wait for a timeout.
     ///
     /// All entries of earlier leaders precede the first entry of this term. A proposal that is still
-    /// unanswered is therefore lost, unless a forwarded copy of it is still in transit.
-    fn give_up_older_proposals(&self) {
-        let term = self.applied.term;
-        let lost = self.shared.in_flight.waiters.answer_older(term, &Err(Error::TimeoutLeaderFailure));
+    /// unanswered is therefore lost for good if only its own term's leader could append it. Any other proposal may still
+    /// be in transit, because etcd forwards it to the next leader.
+    fn settle_older_proposals(&self) {
+        let (term, waiters) = (self.applied.term, &self.shared.in_flight.waiters);
+        for (id, data) in waiters.take_lost(term) {
+            self.shared.local.metrics.server.proposals_repeated.inc();
+            self.to_raft.send(RaftInput::Propose { id, proposal: Proposal::Request(data) }).ok();
+        }
+        let lost = waiters.answer_older(term, &Err(Error::TimeoutLeaderFailure));
         if lost > 0 {
             tracing::info!(
                 term = term.0,

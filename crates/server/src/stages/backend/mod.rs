@@ -6,7 +6,9 @@
 //!
 //! # Order of work
 //!
-//! - Only the installation of a snapshot delays folds. Inputs that read the file cause a fold first.
+//! - A batch is folded only once the log has synced its entries, because a restart needs them. An input waits for the
+//!   batches before it, and inputs that read the file cause a fold first.
+//! - Otherwise only the installation of a snapshot delays folds.
 //! - Compactions run one at a time, in revision order. They pause during a defragmentation.
 //! - A compaction that needs a damaged page pauses until the file is sound again. A defragmentation fails instead.
 //! - A defragmentation waits for the compactions that were unfinished when it was requested, for a running
@@ -50,7 +52,7 @@ use crate::state::file_hash::FileHasher;
 use crate::state::inlet::{Flow, Inlet};
 use crate::state::inputs::{BackendInput, Batch, LogInput, RaftInput};
 use crate::state::open_database::OpenDatabase;
-use crate::state::shared::{Files, Local, Shared, Store};
+use crate::state::shared::{Consensus, Files, Local, Shared, Store};
 use crate::state::snapshot_reader::SnapshotReader;
 use compaction::Compaction;
 use defrag::{Defrag, DefragRequest};
@@ -64,6 +66,9 @@ const POLLS_PER_INTERVAL: u32 = 4;
 /// The longest time between two turns, and between two measurements of the disks' free space.
 const IDLE: Duration = Duration::from_millis(250);
 
+/// How often the stage checks whether the log has synced the entries of a batch that is due.
+const SYNC_POLL: Duration = Duration::from_millis(2);
+
 /// The backend's connections to the other stages.
 pub struct Queues {
     pub batches: Receiver<Batch>,
@@ -76,11 +81,14 @@ pub struct BackendStage {
     db: Db,
     path: PathBuf,
     local: Arc<Local>,
+    consensus: Arc<Consensus>,
     store: Arc<Store>,
     files: Arc<Files>,
     /// From the apply stage. Only the first batch after a fold wakes the thread: see [`Self::next_input`].
     batches: Receiver<Batch>,
     inputs: Receiver<BackendInput>,
+    /// Received inputs, oldest first, each with the index up to which the log must be synced first.
+    held: VecDeque<(Index, BackendInput)>,
     to_log: Inlet<LogInput>,
     to_raft: Inlet<RaftInput>,
     waiting: Vec<Batch>,
@@ -156,10 +164,12 @@ impl BackendStage {
             db,
             path,
             local: shared.local.clone(),
+            consensus: shared.consensus.clone(),
             store: shared.store.clone(),
             files: shared.files.clone(),
             batches,
             inputs,
+            held: VecDeque::new(),
             to_log,
             to_raft: shared.consensus.to_raft.clone(),
             waiting: Vec::new(),
@@ -216,18 +226,24 @@ impl BackendStage {
     }
 
     fn work(&mut self, input: Option<BackendInput>) -> bolt::Result<Flow> {
-        match input {
-            Some(BackendInput::Stop) => {
-                self.abandon_defrag();
-                self.refuse_defrags(Error::Stopped);
-                // During an installation the views do not match the new file, so nothing may be folded.
-                if !self.mode.is_installing() {
-                    self.fold()?;
-                }
-                return Ok(Flow::Stop);
+        let stops = matches!(input, Some(BackendInput::Stop));
+        if let Some(input) = input.filter(|_| !stops) {
+            let applied = self.waiting.iter().map(|batch| batch.applied.index).max().unwrap_or_default();
+            self.held.push_back((applied, input));
+        }
+        while let Some((_, input)) =
+            self.held.pop_front_if(|(index, _)| *index <= self.consensus.raft.synced())
+        {
+            self.handle(input)?;
+        }
+        if stops {
+            self.abandon_defrag();
+            self.refuse_defrags(Error::Stopped);
+            // During an installation the views do not match the new file, so nothing may be folded.
+            if !self.mode.is_installing() {
+                self.fold()?;
             }
-            Some(input) => self.handle(input)?,
-            None => {}
+            return Ok(Flow::Stop);
         }
         self.cancel_automatic_defrag_when_unwanted();
         self.finish_defrag_when_copied()?;
@@ -275,22 +291,34 @@ impl BackendStage {
     }
 
     fn enqueue_batch(&mut self, batch: Batch) {
-        let records = batch.chunk.as_ref().map_or(0, |chunk| chunk.records().len());
-        self.waiting_ops += records + batch.writes.len();
-        self.waiting.push(batch);
+        self.insert_batch(self.waiting.len(), batch);
+    }
+
+    fn insert_batch(&mut self, at: usize, batch: Batch) {
+        self.waiting_ops += batch.operations();
+        self.waiting.insert(at, batch);
         self.waiting_since.get_or_insert_with(|| self.local.clock.elapsed());
     }
 
-    /// Queues a write that does not come from a log entry, and so leaves the applied index as it is.
+    /// Returns the number of waiting batches whose entries the log has synced.
+    fn synced_batches(&self) -> usize {
+        let synced = self.consensus.raft.synced();
+        self.waiting.iter().take_while(|batch| batch.applied.index <= synced).count()
+    }
+
+    /// Queues a write for the next fold. It does not come from a log entry, and so leaves the applied index as it is.
     fn enqueue_own_write(&mut self, write: Write) {
-        self.enqueue_batch(Batch {
-            chunk: None,
-            writes: vec![write],
-            applied: Applied::default(),
-            conf_state: None,
-            compaction: None,
-            unfolded: None,
-        });
+        self.insert_batch(
+            self.synced_batches(),
+            Batch {
+                chunk: None,
+                writes: vec![write],
+                applied: Applied::default(),
+                conf_state: None,
+                compaction: None,
+                unfolded: None,
+            },
+        );
     }
 
     fn time_to_next_task(&self) -> Duration {
@@ -299,6 +327,8 @@ impl BackendStage {
         let now = self.local.clock.elapsed();
         let fold =
             self.waiting_since.map_or(IDLE, |since| interval.saturating_sub(now.saturating_sub(since)));
+        // A fold that is still due after a turn waits for the log.
+        let fold = if fold.is_zero() || !self.held.is_empty() { SYNC_POLL } else { fold };
         // Compactions pause during a defragmentation.
         let other = match (self.mode.defrag(), &self.compaction) {
             (Some(_), _) => COPYING,
@@ -388,14 +418,14 @@ impl BackendStage {
             })
     }
 
-    /// Writes all waiting batches in one transaction, then lets the views read them from the database file.
+    /// Writes the synced batches in one transaction, then lets the views read them from the database file.
     fn fold(&mut self) -> bolt::Result<()> {
-        if self.waiting.is_empty() {
+        let mut batches: Vec<Batch> = self.waiting.drain(..self.synced_batches()).collect();
+        if batches.is_empty() {
             return Ok(());
         }
-        let mut batches = std::mem::take(&mut self.waiting);
-        self.waiting_ops = 0;
-        self.waiting_since = None;
+        self.waiting_ops = self.waiting.iter().map(Batch::operations).sum();
+        self.waiting_since = (!self.waiting.is_empty()).then(|| self.local.clock.elapsed());
         let mut tx = self.db.begin_write()?;
         let buckets = Buckets::open(&mut tx)?;
         write_batches(&mut tx, &buckets, &batches)?;

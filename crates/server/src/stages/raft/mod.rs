@@ -6,18 +6,21 @@
 
 mod failover;
 mod memory;
+mod notes;
 mod parked;
 mod proposals;
 mod read_rounds;
 mod reads;
 mod repair;
 mod role;
+mod unsynced;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
+use links::Links;
 use membership::MemberId;
 use raft::{
     Acknowledgement, ConfChangeV2, ConfState, Entry, HardState, Index, MemoryStorage, Message, MessageType,
@@ -27,6 +30,7 @@ use raft::{
 use tokio::sync::mpsc;
 
 use crate::error::Error;
+use crate::network::Note;
 use crate::stages::commit_notices;
 use crate::state::answers::Matched;
 use crate::state::failure::FailureKind;
@@ -36,15 +40,14 @@ use crate::state::shared::{Consensus, InFlight, Local, Shared, Store};
 use parked::Parked;
 use proposals::HeldChange;
 use read_rounds::ReadRounds;
+use unsynced::Unsynced;
 
 /// Limit on the inputs per turn. Bounds the latency of the turn's first input.
 const INPUTS_PER_TURN: usize = 1024;
 
-/// A write that the log stage has not yet reported as durable.
-struct Unsynced {
-    since: Duration,
-    acknowledgement: Option<Acknowledgement>,
-}
+/// Proposals are batched until the end of a write to the log only while writes take less than this. A quorum of faster
+/// disks can commit them without this member's.
+const BATCHING_LATENCY_MAX: Duration = Duration::from_millis(10);
 
 /// Owner of the raft core.
 pub struct RaftStage {
@@ -71,8 +74,10 @@ pub struct RaftStage {
     hold_until: Duration,
     /// The applied index and configuration of a postponed trim.
     compaction_due: Option<(Index, ConfState)>,
-    /// Writes in progress in the log stage, oldest first.
-    unsynced: VecDeque<Unsynced>,
+    unsynced: Unsynced,
+    links: Links,
+    /// The notes to send at the end of this turn.
+    notes: Vec<(MemberId, Note)>,
     /// The last acknowledgement sent to the leader, and its time.
     acknowledged: Option<(Acknowledgement, Duration)>,
     /// A hard state that needed no sync. Its commit index goes into the log with the next write.
@@ -145,7 +150,9 @@ impl RaftStage {
             snapshots_sending: 0,
             hold_until: Duration::ZERO,
             compaction_due: None,
-            unsynced: VecDeque::new(),
+            unsynced: Unsynced::default(),
+            links: Links::new(shared.local.member_id.0, shared.local.config.election_timeout),
+            notes: Vec::new(),
             acknowledged: None,
             late_commit: None,
             applied_early: None,
@@ -210,6 +217,7 @@ impl RaftStage {
         match input {
             RaftInput::Propose { id, proposal } => self.propose(id, proposal),
             RaftInput::Step(message) => self.step(*message),
+            RaftInput::Note { from, note } => self.receive_note(from, note),
             RaftInput::Unreachable(id) => self.node.report_unreachable(id.0),
             RaftInput::SnapshotSent { id, status } => self.note_snapshot_sent(id, status),
             RaftInput::ConnectionLost { id, loss } => self.note_connection_lost(id, loss),
@@ -249,6 +257,10 @@ impl RaftStage {
         if self.is_from_earlier_cluster(&message) {
             return tracing::debug!(from = %MemberId(message.from), "ignored a raft message of an unknown member");
         }
+        // The leader sends the entries again once the disk has caught up.
+        if message.kind == MessageType::App && self.unsynced.is_full() {
+            return;
+        }
         if self.must_hold(&message) {
             return self.hold(HeldChange::Forwarded(Box::new(message)));
         }
@@ -260,6 +272,11 @@ impl RaftStage {
             }
             Err(error) => tracing::debug!(%error, ?kind, %from, "ignored a raft message"),
         }
+    }
+
+    fn leads_in(&self, term: Term) -> bool {
+        let status = self.node.basic_status();
+        status.soft_state.role == Role::Leader && status.hard_state.term == term
     }
 
     fn matched(&self, id: MemberId) -> Option<Matched> {
@@ -294,7 +311,10 @@ impl RaftStage {
             }
         }
         self.retry_reads();
+        self.measure_links(now);
+        self.report_links(now);
         self.hand_over_when_disk_stalls(now);
+        self.hand_over_for_links(now);
         // Raft aborts a failed leadership transfer without an event, so parked proposals are retried on every
         // tick.
         if self.consensus.raft.leader().is_some() {
@@ -311,7 +331,12 @@ impl RaftStage {
             let ready = self.node.ready();
             self.dispatch(ready);
         }
-        self.consensus.raft.set_log_is_busy(!self.unsynced.is_empty());
+        self.send_notes();
+        if let Some(index) = self.node.durable_commit() {
+            self.consensus.raft.set_synced(index);
+        }
+        let is_fast = || self.unsynced.latency(self.local.clock.elapsed()) < BATCHING_LATENCY_MAX;
+        self.consensus.raft.set_log_is_busy(!self.unsynced.is_empty() && is_fast());
         self.note_waits_for_applied();
         self.note_committed(self.node.basic_status().hard_state.commit);
     }
@@ -378,17 +403,15 @@ impl RaftStage {
             persist.hard_state.get_or_insert(late);
         }
         self.node.storage_mut().append(&persist.entries);
-        self.unsynced.push_back(Unsynced {
-            since: self.local.clock.elapsed(),
-            acknowledgement: persist.acknowledgement(),
-        });
+        let last_entry = persist.entries.last().map(|entry| entry.index);
+        self.unsynced.begin(self.local.clock.elapsed(), last_entry, persist.acknowledgement());
         self.send_to_log(LogInput::Persist(persist));
     }
 
     fn note_persisted(&mut self, ack: PersistAck) {
-        let durable = self.unsynced.pop_front().expect("each acknowledgement has a pending write");
-        if let Some(acknowledgement) = durable.acknowledgement {
-            self.acknowledged = Some((acknowledgement, self.local.clock.elapsed()));
+        let now = self.local.clock.elapsed();
+        if let Some(acknowledgement) = self.unsynced.finish(now) {
+            self.acknowledged = Some((acknowledgement, now));
         }
         self.node.persisted(ack);
         if let Some((index, conf_state)) = self.applied_early.take() {

@@ -1,12 +1,16 @@
 //! Passes proposals to the raft core, or holds them back.
 //!
 //! Proposals wait while there is no leader. A membership change also waits until the previous one is applied.
+//!
+//! A request goes to a leader of this release as a note that names the term. If that term ends without the request, the
+//! apply stage proposes it again (`settle_older_proposals`). Any other leader gets raft's own message, only once.
 
 use membership::MemberId;
 use raft::{ConfChange, EntryKind, Message, MessageType, Role};
 
 use super::RaftStage;
 use crate::error::Error;
+use crate::network::Note;
 use crate::state::inputs::Proposal;
 
 /// Limit on membership changes that wait for an earlier one. Further changes get "too many requests".
@@ -22,12 +26,12 @@ impl RaftStage {
     pub(super) fn propose(&mut self, id: u64, proposal: Proposal) {
         let status = self.node.basic_status();
         if let Proposal::OfLeader { term, .. } = proposal
-            && (status.soft_state.role != Role::Leader || status.hard_state.term != term)
+            && !self.leads_in(term)
         {
             return self.refuse(id, Error::NotLeader);
         }
-        let leader = match self.consensus.raft.leader() {
-            Some(leader) if status.lead_transferee.is_none() => leader,
+        let leader = match status.soft_state.leader {
+            Some(leader) if status.lead_transferee.is_none() => MemberId(leader),
             _ => return self.park(id, proposal),
         };
         if leader != self.local.member_id && !self.local.network.has_room(leader, proposal.len() as u64) {
@@ -38,10 +42,23 @@ impl RaftStage {
         {
             return self.hold(HeldChange::Own(id, change.clone()));
         }
-        if !self.in_flight.waiters.note_proposed(id, status.hard_state.term) {
+        let term = status.hard_state.term;
+        let takes_notes = self.links.has_announced(self.local.clock.elapsed(), leader.0, term);
+        let request = match &proposal {
+            Proposal::Request(data) if takes_notes || self.leads_in(term) => Some(data),
+            _ => None,
+        };
+        if takes_notes && request.is_some() && !self.local.network.carries_notes(leader) {
+            // The connection has just ended, probably together with the leader's process.
+            return self.park(id, proposal);
+        }
+        if !self.in_flight.waiters.note_proposed(id, term, request) {
             return;
         }
         let proposed = match proposal {
+            Proposal::Request(data) if takes_notes => {
+                return self.notes.push((leader, Note::Proposal { term, data }));
+            }
             Proposal::Request(data) | Proposal::OfLeader { data, .. } => self.node.propose(data),
             Proposal::ConfChange(change) => self.node.propose_conf_change(&change),
         };
@@ -49,8 +66,7 @@ impl RaftStage {
             tracing::debug!(%error, id, "a proposal was dropped");
             // A leader drops proposals if too many are uncommitted. A follower drops them if it has just lost
             // its leader.
-            let reason =
-                if self.consensus.is_leader() { Error::TooManyRequests } else { Error::LeaderChanged };
+            let reason = if self.leads_in(term) { Error::TooManyRequests } else { Error::LeaderChanged };
             self.refuse(id, reason);
         }
     }
@@ -78,7 +94,7 @@ impl RaftStage {
     /// Returns whether an earlier membership change is unapplied. Raft would replace a second change with an
     /// empty entry, and its proposer would time out.
     fn must_wait_for_conf_change(&self) -> bool {
-        self.consensus.is_leader() && self.node.has_pending_conf_change()
+        self.node.basic_status().soft_state.role == Role::Leader && self.node.has_pending_conf_change()
     }
 
     pub(super) fn must_hold(&self, message: &Message) -> bool {

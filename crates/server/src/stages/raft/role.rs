@@ -19,6 +19,10 @@ impl RaftStage {
         if before.map(|before| before.role) != Some(state.role) {
             log_role(me, state.role, term);
         }
+        if state.role == Role::Candidate {
+            // Announce the term now, so that the voters know of it when they forward their first proposals.
+            self.report_links(self.local.clock.elapsed());
+        }
         let leader = state.leader.map(MemberId);
         let leader_before = before.and_then(|before| before.leader).map(MemberId);
         // Publish the leader before demoting the lessor, or the apply stage could promote the lessor again.
