@@ -2,7 +2,8 @@
 //! one thread, with simulated time, disks and network.
 //!
 //! It injects crashes that lose unsynced data, failing and stalled disks, lost, delayed and duplicated
-//! messages, partitions, pauses, false hints that a peer has exited, membership changes, small quotas and nearly
+//! messages, lost packets, cut links, partitions, pauses, members that ignore notes as etcd does,
+//! false hints that a peer has exited, membership changes, small quotas and nearly
 //! full disks. It also empties members, damages their files, and crashes them during the repair (`world/repair.rs`).
 //!
 //! `member-sim [--seeds N] [--seed S] [--steps N] [--twice]` runs N seeds starting at S. A failure prints its

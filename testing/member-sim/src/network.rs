@@ -5,16 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use links::Packets;
 use membership::MemberId;
 use parking_lot::Mutex;
-use raft::{Message, MessageType, SnapshotStatus};
-use server::{Clock, ConnectionLoss, Server, SnapshotReader};
+use raft::{Message, MessageType, SnapshotStatus, Term};
+use server::{Clock, ConnectionLoss, Note, Server, SnapshotReader};
 use support::network::{Directory, Link, MemoryNetwork};
 use support::random::Rng;
 
 /// Maximum delay of most messages. One in 200 may take up to the long delay.
 const DELAY_MICROS_MAX: usize = 3_000;
 const LONG_DELAY_MICROS_MAX: usize = 300_000;
+
+/// Packets that a lossy member loses per thousand, and the time after which TCP sends one again.
+const PACKET_LOSS: u64 = 200;
+const RETRANSMISSION_DELAY: Duration = Duration::from_millis(200);
 
 /// The pause between two examinations of a stranger, as in `peer`.
 const EXAMINATION_PAUSE: Duration = Duration::from_secs(1);
@@ -30,6 +35,14 @@ pub struct State {
     members: Directory,
     /// The cut links, as (from, to).
     cut: BTreeSet<(MemberId, MemberId)>,
+    /// The members whose packets are lost and sent again.
+    pub lossy: BTreeSet<MemberId>,
+    /// The packets that the sender has not yet counted, by (from, to).
+    packets: BTreeMap<(MemberId, MemberId), Packets>,
+    /// The members that neither send nor read notes, as if they ran etcd.
+    pub as_etcd: BTreeSet<MemberId>,
+    /// The term whose notes with proposals a scripted test keeps in flight.
+    pub held_term: Option<Term>,
     in_flight: Vec<InFlight>,
     /// Messages lost per thousand. `duplicates` has the same unit.
     pub loss: u64,
@@ -56,7 +69,7 @@ impl InFlight {
     fn message(&self) -> Option<&Message> {
         match &self.payload {
             Payload::Message(message) => Some(message),
-            Payload::Snapshot(..) | Payload::Lost(_) => None,
+            Payload::Note(_) | Payload::Snapshot(..) | Payload::Lost(_) => None,
         }
     }
 }
@@ -64,6 +77,7 @@ impl InFlight {
 #[derive(Clone)]
 enum Payload {
     Message(Message),
+    Note(Note),
     Snapshot(Message, Bytes),
     Lost(ConnectionLoss),
 }
@@ -75,6 +89,10 @@ impl Wires {
             clock,
             members: Directory::default(),
             cut: BTreeSet::new(),
+            lossy: BTreeSet::new(),
+            packets: BTreeMap::new(),
+            as_etcd: BTreeSet::new(),
+            held_term: None,
             in_flight: Vec::new(),
             loss: 0,
             duplicates: 0,
@@ -158,7 +176,9 @@ impl Wires {
     }
 
     pub fn heal(&self) {
-        self.state.lock().cut.clear();
+        let mut state = self.state.lock();
+        state.cut.clear();
+        state.lossy.clear();
     }
 
     /// Reports to `to` that `about` refused a connection, whether or not it is running.
@@ -178,7 +198,7 @@ impl Wires {
         let (in_flight, server) = {
             let mut state = self.state.lock();
             let now = state.clock.elapsed();
-            let is_due = |it: &InFlight| it.due <= now && !it.message().is_some_and(&state.holds);
+            let is_due = |it: &InFlight| it.due <= now && !state.is_held(it);
             let due: Vec<usize> =
                 (0..state.in_flight.len()).filter(|&at| is_due(&state.in_flight[at])).collect();
             let Some(&at) = state.rng.choose(&due) else { return false };
@@ -205,6 +225,10 @@ impl Wires {
                     sender.report_unreachable(to);
                 }
             }
+            (Payload::Note(note), Some(server)) if !self.state.lock().as_etcd.contains(&to) => {
+                server.receive_note(from, note).ok();
+            }
+            (Payload::Note(_), _) => {}
             (Payload::Lost(loss), Some(server)) => server.connection_lost(from, loss),
             (Payload::Lost(_), None) => {}
             (Payload::Snapshot(message, file), server) => {
@@ -257,15 +281,34 @@ impl State {
         self.clock.elapsed() + Duration::from_micros(self.rng.index(limit) as u64)
     }
 
+    fn is_held(&self, in_flight: &InFlight) -> bool {
+        match &in_flight.payload {
+            Payload::Note(Note::Proposal { term, .. }) => self.held_term == Some(*term),
+            _ => in_flight.message().is_some_and(&self.holds),
+        }
+    }
+
+    /// Counts one message as a packet, and returns the delay of its retransmissions.
+    fn transmit(&mut self, from: MemberId, to: MemberId) -> Duration {
+        let mut resent = 0;
+        while (self.lossy.contains(&from) || self.lossy.contains(&to)) && self.rng.chance(PACKET_LOSS) {
+            resent += 1;
+        }
+        let packets = self.packets.entry((from, to)).or_default();
+        *packets = packets.plus(Packets { sent: 1 + resent, resent });
+        RETRANSMISSION_DELAY * resent
+    }
+
     fn enqueue(&mut self, from: MemberId, payload: &Payload, to: MemberId) {
         if self.cut.contains(&(from, to)) || self.rng.chance(self.loss) {
             return;
         }
-        // Never duplicate a proposal. It would be applied twice, which is why real members never resend one.
-        let is_proposal = matches!(payload, Payload::Message(message) if message.kind == MessageType::Prop);
+        // Never duplicate a proposal. It would be applied twice, which is why real members never resend one in a term.
+        let is_proposal = matches!(payload, Payload::Message(message) if message.kind == MessageType::Prop)
+            || matches!(payload, Payload::Note(Note::Proposal { .. }));
         let count = 1 + usize::from(!is_proposal && self.rng.chance(self.duplicates));
         for _ in 0..count {
-            let due = self.delay();
+            let due = self.delay() + self.transmit(from, to);
             self.in_flight.push(InFlight { due, from, to, payload: payload.clone() });
         }
     }
@@ -294,6 +337,23 @@ impl Link for WireEnd {
             state.voter = Some(from);
         }
         state.enqueue(from, &Payload::Message(message), to);
+    }
+
+    fn send_note(&self, to: MemberId, note: Note) {
+        let Some(from) = self.own_id() else { return };
+        let mut state = self.wires.state.lock();
+        if !state.as_etcd.contains(&from) {
+            state.enqueue(from, &Payload::Note(note), to);
+        }
+    }
+
+    /// A cut link drops packets silently, so its connection stays open.
+    fn carries_notes(&self, to: MemberId) -> bool {
+        self.wires.state.lock().members.servers.contains_key(&to)
+    }
+
+    fn take_packets(&self, to: MemberId) -> Packets {
+        self.own_id().and_then(|from| self.wires.state.lock().packets.remove(&(from, to))).unwrap_or_default()
     }
 
     fn send_snapshot(&self, message: Message, mut image: SnapshotReader) {

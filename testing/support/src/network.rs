@@ -9,13 +9,14 @@ use std::future::ready;
 use std::time::Duration;
 
 use bytes::Bytes;
+use links::Packets;
 use membership::{ClusterId, Member, MemberId, Version};
 use prost::Message as _;
 use proto::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use raft::Message;
 use server::{
-    Activity, AskError, Asked, Error, Fitness, HashKvAnswer, KeptHashes, LeaseKeys, Network, RemoteCluster,
-    RemoteVersion, Server, SnapshotReader,
+    Activity, AskError, Asked, Error, Fitness, HashKvAnswer, KeptHashes, LeaseKeys, Network, Note,
+    RemoteCluster, RemoteVersion, Server, SnapshotReader,
 };
 
 /// The age reported for every connection. It is high enough that membership changes need not wait.
@@ -41,6 +42,19 @@ impl Directory {
 pub trait Link: Send + Sync + 'static {
     /// Delivers, delays or drops a raft message.
     fn send(&self, message: Message);
+
+    /// Delivers, delays or drops a note. By default the member behaves like etcd's, which sends none.
+    fn send_note(&self, _to: MemberId, _note: Note) {}
+
+    /// Returns whether a connection for notes is open.
+    fn carries_notes(&self, _to: MemberId) -> bool {
+        false
+    }
+
+    /// Returns the packets sent to a member since the last call.
+    fn take_packets(&self, _to: MemberId) -> Packets {
+        Packets::default()
+    }
 
     /// Transfers a snapshot, and reports the result to the sender.
     fn send_snapshot(&self, message: Message, image: SnapshotReader);
@@ -80,6 +94,18 @@ impl<L: Link> MemoryNetwork<L> {
 impl<L: Link> Network for MemoryNetwork<L> {
     fn send(&self, messages: Vec<Message>) {
         messages.into_iter().for_each(|message| self.0.send(message));
+    }
+
+    fn send_notes(&self, notes: Vec<(MemberId, Note)>) {
+        notes.into_iter().for_each(|(to, note)| self.0.send_note(to, note));
+    }
+
+    fn carries_notes(&self, to: MemberId) -> bool {
+        self.0.carries_notes(to)
+    }
+
+    fn take_packets(&self, to: MemberId) -> Packets {
+        self.0.take_packets(to)
     }
 
     fn has_room(&self, _: MemberId, _: u64) -> bool {

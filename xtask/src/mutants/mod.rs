@@ -5,6 +5,7 @@
 
 mod raft;
 mod repair;
+mod sickness;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ use crate::{Command, Failure};
 
 pub const COMMAND: Command = Command {
     name: "mutants",
-    about: "breaks raft or the repair on purpose; a simulator or test must see it [NAME...]",
+    about: "breaks a rule on purpose; a simulator or test must see it [NAME...]",
     run: mutants,
 };
 
@@ -44,7 +45,7 @@ enum Check {
 }
 
 fn all() -> impl Iterator<Item = &'static Mutant> {
-    raft::MUTANTS.iter().chain(repair::MUTANTS)
+    raft::MUTANTS.iter().chain(repair::MUTANTS).chain(sickness::MUTANTS)
 }
 
 fn mutants(arguments: &[String]) -> Result<(), Failure> {

@@ -19,7 +19,7 @@ impl World {
         let down: Vec<usize> = (0..self.slots.len())
             .filter(|&at| self.slots[at].process.is_none() && !self.slots[at].is_retired)
             .collect();
-        match self.rng.index(15) {
+        match self.rng.index(17) {
             0 | 1 => {
                 if let Some(&at) = self.rng.choose(&running) {
                     self.slots[at].crash(&self.wires, &mut self.rng);
@@ -65,6 +65,8 @@ impl World {
             }
             12 => self.hint(),
             13 => self.fill_or_free_disks(),
+            14 => self.sicken_leader(),
+            15 => self.swap_program(),
             _ => self.change_members(),
         }
         Ok(())
@@ -89,6 +91,33 @@ impl World {
         if let (Some(&from), Some(&to)) = (self.rng.choose(&ids), self.rng.choose(&ids)) {
             self.wires.cut(from, to);
             self.report.cuts += 1;
+        }
+    }
+
+    /// Makes a leader lose packets, stalls its log, or cuts its link to one member.
+    fn sicken_leader(&mut self) {
+        let leads = |at: &usize| self.server(*at).is_some_and(|server| server.is_leader());
+        let Some(at) = self.running().into_iter().find(leads) else { return };
+        let (Some(leader), Some(&other)) = (self.slots[at].id(), self.rng.choose(&self.ids())) else {
+            return;
+        };
+        match self.rng.index(3) {
+            0 => _ = self.wires.state.lock().lossy.insert(leader),
+            1 => self.slots[at].stalled = (Stage::Log, self.clock.elapsed() + Duration::from_secs(3)),
+            _ => {
+                self.wires.cut(leader, other);
+                self.wires.cut(other, leader);
+            }
+        }
+    }
+
+    /// Lets a stopped member start as etcd, or as Kelson again. Only its handling of notes changes.
+    fn swap_program(&mut self) {
+        let stopped = self.slots.iter().filter(|slot| slot.process.is_none()).filter_map(|slot| slot.last_id);
+        let Some(&id) = self.rng.choose(&stopped.collect::<Vec<_>>()) else { return };
+        let as_etcd = &mut self.wires.state.lock().as_etcd;
+        if !as_etcd.remove(&id) {
+            as_etcd.insert(id);
         }
     }
 

@@ -8,6 +8,8 @@ pub mod repair;
 mod repair_tests;
 #[cfg(test)]
 mod script;
+#[cfg(test)]
+mod sickness_tests;
 mod space;
 #[cfg(test)]
 mod space_tests;

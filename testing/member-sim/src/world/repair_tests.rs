@@ -4,49 +4,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use disk::{Disk, MemDisk};
 use etcdutl::restore::{Hash, Restore, restore};
 use raft::{EntryKind, MessageType};
-use server::{ClusterState, FailureKind, Stage, StopReason};
+use server::{FailureKind, Stage, StopReason};
 
-use super::World;
 use super::repair::{Cause, Event, Step};
-use super::script::Script;
+use super::script::{A, B, STEP, Script, X};
 use crate::damage::{self, Damage, Kind, Target};
 use crate::history::{Call, Outcome};
-use crate::member::{LOG, Slot};
-use crate::{check, client};
+use crate::member::LOG;
 
-const STEP: Duration = Duration::from_millis(20);
-
-const A: usize = 0;
-const B: usize = 1;
-const X: usize = 2;
 const C: usize = 3;
 const D: usize = 4;
 
 impl Script {
-    /// Starts a cluster that `A` leads.
-    async fn of(size: usize) -> Script {
-        let (mut world, all) = (World::new(1), Vec::from_iter(0..size));
-        world.slots = all.iter().map(|&n| Slot::new(n, &all, ClusterState::New, None)).collect();
-        world.heal_and_converge().await.unwrap();
-        let mut script = Script(world, STEP);
-        script.wait(1).await;
-        script.make_leader(A).await;
-        script
-    }
-
-    /// Steps until `is_reached`. Fails after half a minute.
-    async fn until(&mut self, is_reached: impl Fn(&Script) -> bool) {
-        let end = self.0.clock.elapsed() + Duration::from_secs(30);
-        while !is_reached(self) {
-            assert!(self.0.clock.elapsed() < end, "no progress: {}", self.0.describe_members());
-            self.step().await;
-        }
-    }
-
     /// Steps for three election timeouts. Fails if the member leads meanwhile.
     async fn expect_no_election_of(&mut self, at: usize) {
         for _ in 0..3_000 / STEP.as_millis() {
@@ -59,44 +31,6 @@ impl Script {
         self.0.slots[at].last_id.unwrap().0
     }
 
-    fn leads(&self, at: usize) -> bool {
-        self.0.server(at).is_some_and(|server| server.is_leader())
-    }
-
-    fn leader(&self) -> usize {
-        (0..self.0.slots.len()).find(|&at| self.leads(at)).unwrap()
-    }
-
-    async fn make_leader(&mut self, at: usize) {
-        if !self.leads(at) {
-            self.run(self.server(self.leader()).move_leader(self.server(at).member_id())).await.unwrap();
-        }
-    }
-
-    /// Cuts all links except those within each of the `groups`.
-    fn connect(&self, groups: &[&[usize]]) {
-        self.0.wires.heal();
-        for (from, sender) in self.0.slots.iter().enumerate() {
-            for (to, receiver) in self.0.slots.iter().enumerate() {
-                if !groups.iter().any(|group| group.contains(&from) && group.contains(&to)) {
-                    self.0.wires.cut(sender.last_id.unwrap(), receiver.last_id.unwrap());
-                }
-            }
-        }
-    }
-
-    fn pause(&mut self, at: usize) {
-        self.0.slots[at].paused_until = Duration::MAX;
-    }
-
-    fn resume(&mut self, at: usize) {
-        self.0.slots[at].paused_until = Duration::ZERO;
-    }
-
-    fn stop(&mut self, at: usize) {
-        self.0.slots[at].end(&self.0.wires);
-    }
-
     fn empty(&mut self, at: usize) {
         self.0.empty(at, Cause::Emptied);
     }
@@ -105,31 +39,9 @@ impl Script {
         self.0.is_repairing(at) && Step::of(&self.0.slots[at]) == Step::Refilling
     }
 
-    async fn call(&mut self, at: usize, call: Call) -> Outcome {
-        self.run(client::call(self.server(at), call, self.0.recorder.clone())).await;
-        self.0.recorder.records.lock().last().unwrap().outcome.clone()
-    }
-
-    /// Puts a value that is unique in this test. Returns whether the put was acknowledged.
-    async fn writes(&mut self, at: usize, value: impl Into<Bytes>) -> bool {
-        let put = Call::Put { key: "k".into(), value: value.into(), lease: 0 };
-        matches!(self.call(at, put).await, Outcome::Written { .. })
-    }
-
     /// Heals everything. Checks that all members converge after this many `repairs`, and that no response was wrong.
     async fn finish(mut self, repairs: u64) {
-        self.0.wires.hold(|_| false);
-        self.0.wires.heal();
-        for at in 0..self.0.slots.len() {
-            self.resume(at);
-            if self.0.server(at).is_none() {
-                self.0.start(at).unwrap();
-            }
-        }
-        self.until(|script| script.0.harmed.is_empty()).await;
-        self.0.heal_and_converge().await.unwrap();
-        self.0.probe().await.unwrap();
-        check::check(&self.0.history, &self.0.recorder.records.lock()).unwrap();
+        self.heal_and_check().await;
         assert_eq!(self.0.report.repairs.get(&Event::Repaired), Some(&repairs));
     }
 }
