@@ -1,8 +1,8 @@
 //! The state of the links between members, and when a leader hands over to a better connected member.
 //!
 //! Once per heartbeat, each member sends every peer a [`Report`] on all its links. So a leader also knows the links
-//! between its followers, and [`Links::successor`] can compare them with its own. Only the leader decides, and raft's
-//! transfer of leadership does the rest, so a wrong report can cost a hand-over but no data.
+//! between its followers, and [`Links::successor`] can compare them with its own. Only the leader decides, and an
+//! ordinary election follows, so a wrong report can cost a hand-over but no data.
 //!
 //! A link is judged by whether it answers and by the packets that TCP sends again, never by its delay. Load and distance
 //! cause delay, too, and the load would follow the leadership to the next member.
@@ -24,18 +24,17 @@ use raft::{NodeId, Term};
 
 use link::Link;
 pub use report::{Packets, Report};
-use successor::Leadership;
+use successor::{Attempts, Leadership};
 pub use successor::{HandOver, Peer, Reason};
 
-/// A leader's announcement counts for this many election timeouts after its last answer. Followers have elected
-/// another leader by then, or have given up on this one.
-const ANNOUNCEMENT_TIMEOUTS: u32 = 3;
+/// A peer counts as recently heard for this many election timeouts. Followers have given up on a silent leader by then.
+const RECENT_TIMEOUTS: u32 = 5;
 
 /// What a member says about itself in its report.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Standing {
-    /// The term in which the member leads or is a candidate.
-    pub term_sought: Option<Term>,
+    /// The last term in which this process was a candidate, or zero.
+    pub term_sought: Term,
     /// Whether the member could take over as the leader at once.
     pub can_lead: bool,
 }
@@ -47,11 +46,18 @@ pub struct Links {
     timeout: Duration,
     links: BTreeMap<NodeId, Link>,
     leadership: Option<Leadership>,
+    attempts: Attempts,
 }
 
 impl Links {
     pub fn new(me: NodeId, election_timeout: Duration) -> Links {
-        Links { me, timeout: election_timeout, links: BTreeMap::new(), leadership: None }
+        Links {
+            me,
+            timeout: election_timeout,
+            links: BTreeMap::new(),
+            leadership: None,
+            attempts: Attempts::default(),
+        }
     }
 
     /// Sets the peers, each with the packets sent to it since the last call. Call this once per heartbeat.
@@ -73,7 +79,7 @@ impl Links {
     pub fn report(&self, now: Duration, standing: Standing) -> Report {
         Report {
             sent_at_millis: report::millis(now),
-            term_sought: standing.term_sought.map_or(0, |term| term.0),
+            term_sought: standing.term_sought.0,
             can_lead: standing.can_lead,
             views: self.links.iter().map(|(id, link)| link.view(*id, now)).collect(),
         }
@@ -86,12 +92,16 @@ impl Links {
         }
     }
 
-    /// Returns whether `leader` has announced that it leads `term`, and answers. Such a leader appends a proposal
-    /// that names a term only in that term, and never forwards it. A process that restarts cannot lead the same term
-    /// again, so the announcement cannot pass to another release.
+    /// Returns whether `leader` has recently announced `term` as its own. Such a leader appends a proposal that names a
+    /// term only in that term, and never forwards it. A process that restarts cannot lead the same term again, so the
+    /// announcement cannot pass to another release.
     pub fn has_announced(&self, now: Duration, leader: NodeId, term: Term) -> bool {
-        self.links.get(&leader).is_some_and(|link| {
-            link.term_sought() == term && link.silent_for(now) <= self.timeout * ANNOUNCEMENT_TIMEOUTS
-        })
+        let is_recent = |link: &Link| now - link.heard <= self.timeout * RECENT_TIMEOUTS;
+        self.links.get(&leader).is_some_and(|link| link.term_sought() == term && is_recent(link))
+    }
+
+    /// Returns whether `peer` has recently received this member's reports.
+    pub fn has_answered(&self, now: Duration, peer: NodeId) -> bool {
+        self.links.get(&peer).is_some_and(|link| link.silent_for(now) <= self.timeout * RECENT_TIMEOUTS)
     }
 }

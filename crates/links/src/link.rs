@@ -4,7 +4,7 @@
 //! |---|---|
 //! | up | the peer has echoed a report that is at most an election timeout old |
 //! | sound | it is up, and neither end sends more than 2 % of its packets again |
-//! | lossy | one end sends 10 % or more of its packets again |
+//! | lossy | one end has sent 10 % or more of its packets again since the link was last sound |
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -25,8 +25,9 @@ pub const SETTLED_TIMEOUTS: u32 = 10;
 #[derive(Debug)]
 pub struct Link {
     timeout: Duration,
-    /// The peer's last report.
+    /// The peer's last report, and when it arrived.
     pub report: Option<Report>,
+    pub heard: Duration,
     /// When the newest report was sent that the peer has echoed.
     answered: Option<Duration>,
     /// The packets to the peer within the window, by tick.
@@ -34,6 +35,8 @@ pub struct Link {
     /// The packets from the peer within the window, as of its last report.
     incoming: Packets,
     sound_since: Option<Duration>,
+    /// The share of packets that were last sent again, while the link is lossy. TCP sends almost nothing at times then.
+    pub lossy_percent: Option<u64>,
     /// When the link first stopped being sound since it was last settled.
     pub troubled_since: Option<Duration>,
 }
@@ -43,10 +46,12 @@ impl Link {
         Link {
             timeout: election_timeout,
             report: None,
+            heard: Duration::ZERO,
             answered: None,
             outgoing: VecDeque::new(),
             incoming: Packets::default(),
             sound_since: None,
+            lossy_percent: None,
             troubled_since: None,
         }
     }
@@ -55,7 +60,12 @@ impl Link {
         let window = self.timeout * WINDOW_TIMEOUTS;
         self.outgoing.retain(|(at, _)| now - *at < window);
         self.outgoing.push_back((now, packets));
-        if self.is_up(now) && self.loss_percent() <= SOUND_PERCENT_MAX {
+        let directions = [self.outgoing(), self.incoming];
+        let lossy =
+            directions.iter().filter(|it| it.resent >= LOSSY_PACKETS_MIN).map(|it| it.resent_percent()).max();
+        self.lossy_percent = lossy.filter(|percent| *percent >= LOSSY_PERCENT_MIN).or(self.lossy_percent);
+        if self.is_up(now) && directions.iter().all(|it| it.resent_percent() <= SOUND_PERCENT_MAX) {
+            self.lossy_percent = None;
             if now - *self.sound_since.get_or_insert(now) >= self.timeout * SETTLED_TIMEOUTS {
                 self.troubled_since = None;
             }
@@ -71,7 +81,7 @@ impl Link {
             let echo = view.echo_millis.map(Duration::from_millis).filter(|echo| *echo <= now);
             self.answered = self.answered.max(echo);
         }
-        self.report = Some(report);
+        (self.report, self.heard) = (Some(report), now);
     }
 
     pub fn view(&self, peer: NodeId, now: Duration) -> View {
@@ -81,6 +91,7 @@ impl Link {
             silent_millis: millis(self.silent_for(now)),
             sound_millis: self.sound_for(now).map(millis),
             packets: self.outgoing(),
+            troubled_millis: millis(self.troubled_for(now)),
         }
     }
 
@@ -110,15 +121,9 @@ impl Link {
         }
     }
 
-    pub fn is_lossy(&self) -> bool {
-        let is_lossy =
-            |it: Packets| it.resent >= LOSSY_PACKETS_MIN && it.resent_percent() >= LOSSY_PERCENT_MIN;
-        is_lossy(self.outgoing()) || is_lossy(self.incoming)
-    }
-
-    /// Returns the share of packets that are sent again, in the worse direction.
-    pub fn loss_percent(&self) -> u64 {
-        self.outgoing().resent_percent().max(self.incoming.resent_percent())
+    /// Returns the peer's view of its link to `id`.
+    pub fn peers_view_of(&self, id: NodeId) -> Option<&View> {
+        self.report.as_ref()?.view_of(id)
     }
 
     fn outgoing(&self) -> Packets {

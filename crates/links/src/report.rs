@@ -11,7 +11,7 @@ pub struct Report {
     /// The sender's clock.
     #[prost(uint64, tag = "1")]
     pub(crate) sent_at_millis: u64,
-    /// The term in which the sender leads or is a candidate, or 0.
+    /// The last term in which the sender's process was a candidate, or 0.
     #[prost(uint64, tag = "2")]
     pub(crate) term_sought: u64,
     #[prost(bool, tag = "3")]
@@ -37,6 +37,9 @@ pub(crate) struct View {
     /// The recent packets to the peer.
     #[prost(message, required, tag = "5")]
     pub packets: Packets,
+    /// How long the link has had trouble.
+    #[prost(uint64, tag = "6")]
+    pub troubled_millis: u64,
 }
 
 /// Counts of TCP segments with data.

@@ -15,7 +15,9 @@ use crate::link::{Link, SETTLED_TIMEOUTS};
 const TROUBLE_TIMEOUTS: f64 = 1.5;
 /// Loss that begins within this many election timeouts after a hand-over for loss has come with the leadership.
 const INHERITED_TIMEOUTS: u32 = 3;
-/// The pause after a failed hand-over doubles up to this many election timeouts, because each attempt delays writes.
+/// A report on a lossy link counts for this many election timeouts after its arrival.
+const REPORT_TIMEOUTS: u32 = 2;
+/// The pause between two hand-overs of one member doubles up to this many election timeouts, because each attempt delays writes.
 const PAUSE_TIMEOUTS_MAX: u32 = 64;
 
 /// Raft's knowledge of one of the leader's peers.
@@ -44,42 +46,53 @@ pub enum Reason {
 }
 
 /// The state of one term as the leader.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Leadership {
     term: Term,
     since: Duration,
     /// Whether a link was lossy when the term began, as it is after a hand-over for loss.
     began_with_loss: bool,
-    next_attempt: Duration,
-    pause_timeouts: u32,
+}
+
+/// Spaces out a member's hand-overs. One may fail, or the member may be elected again.
+#[derive(Debug, Default)]
+pub(crate) struct Attempts {
+    next: Duration,
+    pause: Duration,
+}
+
+impl Attempts {
+    fn record(&mut self, now: Duration, timeout: Duration) {
+        let pause_max = timeout * PAUSE_TIMEOUTS_MAX;
+        let pause = if now > self.next + pause_max { timeout } else { 2 * self.pause };
+        self.pause = pause.clamp(timeout, pause_max);
+        self.next = now + self.pause;
+    }
 }
 
 impl Links {
     /// Returns the hand-over that the leader of `term` should begin now, if any. Call this after each tick as the leader.
+    /// Of several possible successors, the first in `peers` is chosen.
     pub fn successor(&mut self, now: Duration, term: Term, peers: &[Peer]) -> Option<HandOver> {
-        let mut leadership =
-            self.leadership.take().filter(|it| it.term == term).unwrap_or_else(|| Leadership {
-                term,
-                since: now,
-                began_with_loss: self.links.values().any(Link::is_lossy),
-                next_attempt: now,
-                pause_timeouts: 1,
-            });
-        let survey = Survey { links: self, leadership: &leadership, now, peers };
-        let hand_over = if now >= leadership.next_attempt { survey.choose() } else { None };
-        if hand_over.is_some() {
-            leadership.next_attempt = now + self.timeout * leadership.pause_timeouts;
-            leadership.pause_timeouts = (2 * leadership.pause_timeouts).min(PAUSE_TIMEOUTS_MAX);
-        }
+        let leadership = self.leadership.filter(|it| it.term == term).unwrap_or_else(|| Leadership {
+            term,
+            since: now,
+            began_with_loss: self.links.values().any(|link| link.lossy_percent.is_some()),
+        });
         self.leadership = Some(leadership);
-        hand_over
+        if now < self.attempts.next {
+            return None;
+        }
+        let hand_over = Survey { links: self, leadership, now, peers }.choose()?;
+        self.attempts.record(now, self.timeout);
+        Some(hand_over)
     }
 }
 
 /// The leader's knowledge at one moment.
 struct Survey<'a> {
     links: &'a Links,
-    leadership: &'a Leadership,
+    leadership: Leadership,
     now: Duration,
     peers: &'a [Peer],
 }
@@ -112,19 +125,16 @@ impl Survey<'_> {
     fn is_eligible(&self, candidate: &Peer, link: &Link) -> bool {
         let mut reached = self.all().filter(|(peer, own)| peer.answers || own.is_up(self.now));
         candidate.is_replicating
+            && self.now - link.heard <= self.links.timeout * REPORT_TIMEOUTS
             && link.report.as_ref().is_some_and(|report| report.can_lead)
             && reached.all(|(peer, own)| peer.id == candidate.id || self.holds(link, peer.id, own))
     }
 
     /// Returns whether the candidate behind `candidate` has a sound link to `id`. `own` is the leader's link to `id`.
     fn holds(&self, candidate: &Link, id: NodeId, own: &Link) -> bool {
-        let Some(view) = candidate.report.as_ref().and_then(|report| report.view_of(id)) else {
-            return false;
-        };
-        let silent = Duration::from_millis(view.silent_millis).saturating_add(candidate.silent_for(self.now));
         let needed = own.troubled_for(self.now).min(self.links.timeout * SETTLED_TIMEOUTS);
-        silent <= self.links.timeout
-            && view.sound_millis.is_some_and(|sound| Duration::from_millis(sound) >= needed)
+        let sound_millis = candidate.peers_view_of(id).and_then(|view| view.sound_millis);
+        sound_millis.is_some_and(|sound| Duration::from_millis(sound) >= needed)
     }
 
     fn cut_link(&self, candidate: &Peer, link: &Link) -> Option<Reason> {
@@ -132,22 +142,26 @@ impl Survey<'_> {
         link.sound_for(self.now).filter(|sound| *sound >= self.links.timeout)?;
         let is_cut =
             |peer: &Peer, own: &Link| !peer.answers && own.silent_for(self.now) >= self.trouble_min();
+        // The voter has answered the candidate after it stopped answering the leader, so it has not simply failed.
+        let is_alive = |id| {
+            let silent = link.peers_view_of(id).map(|view| Duration::from_millis(view.silent_millis));
+            silent
+                .is_some_and(|silent| silent.saturating_add(link.silent_for(self.now)) <= self.links.timeout)
+        };
         self.voters()
-            .find(|(peer, own)| {
-                peer.id != candidate.id && is_cut(peer, own) && self.holds(link, peer.id, own)
-            })
+            .filter(|(peer, own)| peer.id != candidate.id && is_cut(peer, own))
+            .find(|(peer, own)| is_alive(peer.id) && self.holds(link, peer.id, own))
             .map(|(peer, _)| Reason::CutLink(peer.id))
     }
 
     fn packet_loss(&self, candidate: &Peer, link: &Link) -> Option<Reason> {
-        // The candidate's report must cover the time of the loss, so its age does not count.
-        let lasting = self.trouble_min().saturating_add(link.silent_for(self.now));
-        let is_lossy = |own: &Link| own.is_lossy() && own.troubled_for(self.now) >= lasting;
-        let usable = self.voters().filter(|(peer, own)| peer.answers && !is_lossy(own));
+        // The candidate's report may be late. It must cover enough of the loss to show that its other links have none.
+        link.peers_view_of(self.links.me)
+            .filter(|view| Duration::from_millis(view.troubled_millis) >= self.trouble_min())?;
+        let percent = self.voters().filter_map(|(_, own)| own.lossy_percent).max()?;
+        let usable = self.voters().filter(|(peer, own)| peer.answers && own.lossy_percent.is_none());
         let held =
             self.voters().filter(|(peer, own)| peer.id != candidate.id && self.holds(link, peer.id, own));
-        let percent =
-            self.voters().filter(|(_, own)| is_lossy(own)).map(|(_, own)| own.loss_percent()).max()?;
         let gains = !self.is_quorum(usable.count()) && self.is_quorum(held.count());
         (gains && !self.has_inherited_loss()).then_some(Reason::PacketLoss { percent })
     }
@@ -155,7 +169,7 @@ impl Survey<'_> {
     /// Returns whether the loss has followed the leadership to this member, as when the leader's traffic exceeds a
     /// limit on bandwidth. It would follow to the next leader, too.
     fn has_inherited_loss(&self) -> bool {
-        let Leadership { since, began_with_loss, .. } = *self.leadership;
+        let Leadership { since, began_with_loss, .. } = self.leadership;
         let at_start = since..since + self.links.timeout * INHERITED_TIMEOUTS;
         began_with_loss
             && self.voters().any(|(_, own)| own.troubled_since.is_some_and(|since| at_start.contains(&since)))

@@ -73,7 +73,7 @@ impl Cluster {
             let mut take = |to| std::mem::take(&mut self.streams.entry((id, to)).or_default().packets);
             let links = self.members.get_mut(&id).unwrap();
             links.tick(self.now, others(id).map(|to| (to, take(to))));
-            let term_sought = (id == self.leader).then_some(self.term);
+            let term_sought = if id == self.leader { self.term } else { Term::ZERO };
             let report =
                 links.report(self.now, Standing { term_sought, can_lead: !self.unfit.contains(&id) });
             others(id).for_each(|to| self.transmit(id, to, &report, loss(id, to, self.leader)));
@@ -226,13 +226,13 @@ fn failed_hand_overs_become_rare() {
 }
 
 #[test]
-fn an_announcement_holds_for_one_term_and_while_the_leader_answers() {
+fn an_announcement_holds_for_one_term_and_while_the_leader_is_heard() {
     let mut cluster = Cluster::of(3);
     let announced = |it: &Cluster, id, term| it.members[&2].has_announced(it.now, id, Term(term));
     assert!(announced(&cluster, 1, 2) && !announced(&cluster, 1, 3) && !announced(&cluster, 3, 2));
     cluster.run(2, |from, to, _| CUT * touching(1, from, to));
     assert!(announced(&cluster, 1, 2), "for the whole time of an election");
-    cluster.run(2, |from, to, _| CUT * touching(1, from, to));
+    cluster.run(4, |from, to, _| CUT * touching(1, from, to));
     assert!(!announced(&cluster, 1, 2));
 }
 
@@ -242,7 +242,14 @@ fn extreme_reports_cause_no_panic() {
     for number in [0, u64::MAX] {
         let mut cluster = Cluster::of(3);
         let (echo_millis, sound_millis) = (Some(number), Some(number));
-        let view = |peer| report::View { peer, echo_millis, silent_millis: number, sound_millis, packets };
+        let view = |peer| report::View {
+            peer,
+            echo_millis,
+            silent_millis: number,
+            sound_millis,
+            packets,
+            troubled_millis: number,
+        };
         let views = vec![view(1), view(3)];
         let report = Report { sent_at_millis: number, term_sought: number, can_lead: true, views };
         let leader = cluster.members.get_mut(&1).unwrap();

@@ -177,6 +177,12 @@ impl<S: Storage> RawNode<S> {
         self.raft.transfer_leader(transferee);
     }
 
+    /// Steps down at once, and asks `successor` to campaign. Unlike a transfer, this ends the leadership even if no message
+    /// gets through: the followers then elect a leader after their timeout. Uncommitted entries may be lost.
+    pub fn resign(&mut self, successor: NodeId) {
+        self.raft.resign(successor);
+    }
+
     /// Reports that a message to `id` could not be sent.
     pub fn report_unreachable(&mut self, id: NodeId) {
         self.raft.report_unreachable(id);

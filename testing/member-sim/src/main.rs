@@ -80,7 +80,8 @@ fn main() -> ExitCode {
             }
         }
     }
-    if let Err(error) = progress::check_workload(&reports).and_then(|()| progress::check_repairs(&reports)) {
+    let checks = [progress::check_workload, progress::check_repairs, progress::check_coping];
+    if let Err(error) = checks.iter().try_for_each(|check| check(&reports)) {
         eprintln!("{error}");
         return ExitCode::FAILURE;
     }

@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use crate::network::Wires;
+use crate::progress::Coped;
 
 /// Small limits, so that a run rotates and purges WAL segments and sends snapshots.
 pub const LOG: wal::Options = wal::Options { segment_bytes: 16 << 10, zero_ahead_bytes: 512 };
@@ -38,6 +39,8 @@ pub struct Slot {
     pub is_retired: bool,
     /// Whether a disk fault is armed, in which case the member is expected to stop.
     pub disk_fails: bool,
+    /// The counts of all processes that have ended.
+    pub coped: Coped,
 }
 
 /// A running member.
@@ -75,6 +78,7 @@ impl Slot {
             stalled: (Stage::Log, Duration::ZERO),
             is_retired: false,
             disk_fails: false,
+            coped: Coped::default(),
         };
         slot.name_members(initial);
         slot
@@ -157,6 +161,7 @@ impl Slot {
     /// only touch the old disk.
     pub fn replace_disk(&mut self, wires: &Wires, disk: MemDisk) {
         if let Some(mut process) = self.process.take() {
+            self.coped.add(Coped::of(&process.server));
             process.tasks.abort_all();
             wires.leave(process.server.member_id());
         }

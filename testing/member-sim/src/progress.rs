@@ -1,5 +1,7 @@
 //! Checks that runs served clients. The safety checks alone would pass for a cluster that fails every call.
 
+use server::Server;
+
 use crate::history::{Call, Outcome, Record};
 use crate::world::Report;
 use crate::world::repair::{Event, Events};
@@ -8,6 +10,38 @@ use crate::world::repair::{Event, Events};
 const SEEDS_FOR_A_REPAIR: usize = 20;
 /// This many seeds must reach every kind of damage, and crash at every step of a repair.
 const SEEDS_FOR_ALL_EVENTS: usize = 200;
+
+/// How often members coped with a sick machine, by the names in [`Coped::NAMES`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Coped([u64; 4]);
+
+impl Coped {
+    /// The reasons for a hand-over, and last the writes that were proposed again.
+    const NAMES: [&str; 4] = ["stalled-disk", "cut-link", "packet-loss", "repeated-write"];
+
+    pub fn of(server: &Server) -> Coped {
+        let metrics = &server.metrics().server;
+        let [disk, cut, loss, _] =
+            Coped::NAMES.map(|reason| metrics.hand_overs.with_label_values(&[reason]).get());
+        Coped([disk, cut, loss, metrics.proposals_repeated.get()])
+    }
+
+    pub fn add(&mut self, other: Coped) {
+        self.0.iter_mut().zip(other.0).for_each(|(sum, count)| *sum += count);
+    }
+}
+
+/// Fails if a long series of runs never used one of the rules for a sick machine.
+pub fn check_coping(reports: &[Report]) -> Result<(), String> {
+    let mut total = Coped::default();
+    reports.iter().for_each(|report| total.add(report.coped));
+    match Coped::NAMES.iter().zip(total.0).find(|(_, count)| *count == 0) {
+        Some((name, _)) if reports.len() >= SEEDS_FOR_ALL_EVENTS => {
+            Err(format!("too little was checked: no run reached {name}"))
+        }
+        _ => Ok(()),
+    }
+}
 
 /// Returns true if a put and a linearizable read were acknowledged.
 pub fn quorum_served(records: &[Record]) -> bool {

@@ -62,8 +62,7 @@ mod tests {
     #[test]
     fn a_note_is_a_keep_alive_without_a_term() {
         let second = Duration::from_secs(1);
-        let report =
-            Links::new(1, second).report(second, Standing { term_sought: Some(Term(4)), can_lead: true });
+        let report = Links::new(1, second).report(second, Standing { term_sought: Term(4), can_lead: true });
         for note in [Note::Report(report), Note::Proposal { term: Term(4), data: "request".into() }] {
             let message = wrap(note.clone());
             assert!(message.is_link_heartbeat() && message.term == Term::ZERO);

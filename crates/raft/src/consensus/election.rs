@@ -36,8 +36,7 @@ impl<S: Storage> Raft<S> {
         self.start(if self.config.pre_vote { Campaign::Pre } else { Campaign::Election });
     }
 
-    /// Handles a leadership transfer to this member. The leader has checked that our log is up to date, so no
-    /// pre-vote is needed.
+    /// Handles a leadership transfer to this member. The leader is giving up its role, so no pre-vote is needed.
     pub(super) fn step_timeout_now(&mut self) {
         match self.role {
             Role::Follower => self.start(Campaign::Transfer),
@@ -204,6 +203,9 @@ impl<S: Storage> Raft<S> {
             }
         } else {
             self.enqueue(Message { term: self.term, reject: true, ..Message::new(response, message.from) });
+            if message.context == CAMPAIGN_TRANSFER && self.vote.is_none() && self.leader.is_none() {
+                self.replace_successor();
+            }
         }
     }
 

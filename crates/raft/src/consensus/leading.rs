@@ -44,6 +44,7 @@ impl<S: Storage> Raft<S> {
     fn check_quorum_now(&mut self) {
         if !self.tracker.is_quorum_heard_within(self.config.election_ticks) {
             self.become_follower(self.term, None);
+            self.campaign_last();
         }
     }
 
@@ -51,6 +52,7 @@ impl<S: Storage> Raft<S> {
     fn check_quorum(&mut self) {
         if !self.tracker.is_quorum_active() {
             self.become_follower(self.term, None);
+            self.campaign_last();
         }
         for (&id, progress) in &mut self.tracker.progress {
             if id != self.id {

@@ -26,6 +26,9 @@ use crate::storage::Storage;
 /// false hints cannot stall the cluster.
 const HINT_BURST_MAX: u32 = 2;
 
+/// A leader that has resigned does not campaign for this many election timeouts. Its log is the longest, so it would win.
+const RESIGNED_TIMEOUTS: u32 = 3;
+
 /// Failover state. Cleared by each append, heartbeat or snapshot from a leader.
 #[derive(Debug, Default)]
 pub(super) struct Succession {
@@ -63,6 +66,26 @@ impl<S: Storage> Raft<S> {
             self.attempt();
         }
         true
+    }
+
+    /// See [`crate::RawNode::resign`].
+    pub fn resign(&mut self, successor: NodeId) {
+        if self.role != Role::Leader || successor == self.id {
+            return;
+        }
+        self.enqueue(Message::new(MessageType::TimeoutNow, successor));
+        self.become_follower(self.term, None);
+        self.succession.attempt_in = Some(RESIGNED_TIMEOUTS * self.config.election_ticks);
+    }
+
+    /// Campaigns at the next tick in place of a resigned leader's successor, whose log is too short for this voter.
+    pub(super) fn replace_successor(&mut self) {
+        self.succession.attempt_in.get_or_insert(1);
+    }
+
+    /// Lets the followers campaign first, after this member has stepped down for lack of a quorum. It may be the sick one.
+    pub(super) fn campaign_last(&mut self) {
+        self.succession.attempt_in = Some(self.config.election_ticks + self.config.election_ticks / 2);
     }
 
     pub(super) fn tick_succession(&mut self) {

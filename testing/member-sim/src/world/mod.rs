@@ -32,7 +32,7 @@ use crate::client::{self, Recorder, nanos};
 use crate::history::{Call, History, Outcome};
 use crate::member::{Slot, url};
 use crate::network::Wires;
-use crate::progress;
+use crate::progress::{self, Coped};
 
 /// Maximum number of concurrent client calls.
 const CALLS_MAX: usize = 40;
@@ -75,6 +75,7 @@ pub struct Report {
     pub changes: usize,
     pub space: space::Reached,
     pub repairs: repair::Events,
+    pub coped: Coped,
     pub simulated_secs: u64,
 }
 
@@ -183,6 +184,10 @@ impl World {
         self.report.calls = records.len();
         self.report.acknowledged = records.iter().filter(|record| is_acknowledged(&record.outcome)).count();
         self.report.messages = self.wires.state.lock().delivered;
+        for slot in &self.slots {
+            self.report.coped.add(slot.coped);
+            self.report.coped.add(slot.process.as_ref().map(|it| Coped::of(&it.server)).unwrap_or_default());
+        }
         self.report.simulated_secs = self.clock.elapsed().as_secs();
         Ok(std::mem::take(&mut self.report))
     }

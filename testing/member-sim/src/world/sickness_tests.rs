@@ -42,14 +42,14 @@ impl Script {
         }
     }
 
-    fn term(&self) -> u64 {
-        self.server(B).raft().term().0
+    fn leader_changes(&self) -> u64 {
+        self.server(B).metrics().server.leader_changes_seen.get()
     }
 
-    /// Waits, and fails unless exactly one election has happened since `term`.
-    async fn expect_one_hand_over(&mut self, term: u64) {
+    /// Waits, and fails unless there has been exactly one leader change after the first `changes`.
+    async fn expect_one_hand_over(&mut self, changes: u64) {
         self.wait(15).await;
-        assert_eq!(self.term(), term + 1);
+        assert_eq!(self.leader_changes(), changes + 1);
     }
 }
 
@@ -92,10 +92,10 @@ async fn a_log_that_stays_stalled_stops_the_flow_of_entries() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_with_a_stalled_log_serves_and_hands_over_once() {
     let mut script = cluster().await;
-    let term = script.term();
+    let changes = script.leader_changes();
     script.stall_log(A);
     script.write_many(A, 30).await;
-    script.expect_one_hand_over(term).await;
+    script.expect_one_hand_over(changes).await;
     script.heal_and_check().await;
 }
 
@@ -159,34 +159,34 @@ async fn a_write_is_not_repeated_after_a_snapshot() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_with_a_cut_link_serves_again_within_three_seconds() {
     let mut script = cluster().await;
-    let (term, cut_at) = (script.term(), script.0.clock.elapsed());
+    let (changes, cut_at) = (script.leader_changes(), script.0.clock.elapsed());
     script.connect(&[&[A, B], &[B, X]]);
     assert!(script.writes(X, "forwarded into the cut").await);
     assert!(script.0.clock.elapsed() - cut_at < Duration::from_secs(3) && script.leads(B));
-    script.expect_one_hand_over(term).await;
+    script.expect_one_hand_over(changes).await;
     script.heal_and_check().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_loses_packets_hands_over_within_five_seconds() {
     let mut script = cluster().await;
-    let term = script.term();
+    let changes = script.leader_changes();
     script.0.wires.state.lock().lossy.insert(script.server(A).member_id());
     script.write_many(B, 200).await;
     assert!(!script.leads(A));
-    script.expect_one_hand_over(term).await;
+    script.expect_one_hand_over(changes).await;
     script.heal_and_check().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn leadership_stays_if_all_lose_packets_or_a_follower_is_cut_off() {
     let mut script = cluster().await;
-    let term = script.term();
+    let changes = script.leader_changes();
     script.connect(&[&[A, B]]);
     script.wait(5).await;
     script.0.wires.heal();
     script.wait(2).await;
     script.0.wires.state.lock().lossy = [A, B, X].map(|at| script.server(at).member_id()).into();
     script.wait(30).await;
-    assert_eq!(script.term(), term);
+    assert_eq!(script.leader_changes(), changes);
 }

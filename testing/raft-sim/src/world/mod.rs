@@ -231,7 +231,11 @@ impl World {
             Event::ConfChange => self.change_membership(at),
             Event::Transfer => {
                 let to = 1 + self.rng.below(self.plan.members);
-                self.with_node(at, |node, _| node.transfer_leader(to));
+                let resigns = self.rng.chance(300);
+                self.with_node(
+                    at,
+                    |node, _| if resigns { node.resign(to) } else { node.transfer_leader(to) },
+                );
             }
             Event::Campaign => {
                 self.with_node(at, |node, _| node.campaign());

@@ -335,3 +335,39 @@ fn a_grant_counts_after_a_rejection_of_an_earlier_request() {
         assert_eq!(node.basic_status().soft_state.role, role);
     }
 }
+
+#[test]
+fn a_leader_that_resigns_is_replaced_even_if_its_request_is_lost() {
+    for is_lost in [false, true] {
+        let mut cluster = Cluster::with(3, |config| config.prompt_elections = true);
+        cluster.elect(1);
+        cluster.cut = if is_lost { vec![1] } else { Vec::new() };
+        cluster.node(1).resign(3);
+        cluster.run_until_idle();
+        assert_eq!((cluster.role(1), cluster.role(3) == Role::Leader), (Role::Follower, !is_lost));
+        cluster.cut.clear();
+        for _ in 0..20 {
+            (1..=3).for_each(|id| cluster.tick(id, 1));
+        }
+        assert_eq!(cluster.role(if is_lost { 2 } else { 3 }), Role::Leader);
+        assert!(
+            cluster
+                .sent
+                .iter()
+                .all(|it| it.kind != MessageType::PreVote || it.from != 1 || it.term == Term(1))
+        );
+    }
+}
+
+#[test]
+fn a_voter_with_a_longer_log_replaces_a_resigned_leaders_successor() {
+    let mut cluster = Cluster::with(3, |config| config.prompt_elections = true);
+    cluster.elect(1);
+    cluster.cut = vec![3];
+    cluster.propose(1, "not on 3");
+    cluster.cut.clear();
+    cluster.node(1).resign(3);
+    cluster.run_until_idle();
+    (1..=3).for_each(|id| cluster.tick(id, 1));
+    assert_eq!(cluster.role(2), Role::Leader);
+}

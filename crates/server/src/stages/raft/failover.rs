@@ -2,11 +2,12 @@
 //!
 //! Any other failure of a leader is noticed by the raft core's election timeout.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use links::{HandOver, Peer, Reason};
 use membership::MemberId;
-use raft::{NodeId, Role};
+use raft::Role;
 
 use super::RaftStage;
 use crate::network::ConnectionLoss;
@@ -40,7 +41,8 @@ impl RaftStage {
             transferee_member_id = %MemberId(to),
             "the disk of the log is stalled; handing leadership over"
         );
-        self.hand_over(to, "stalled-disk");
+        self.count_hand_over("stalled-disk");
+        self.node.transfer_leader(to);
     }
 
     /// Transfers leadership if another voter is better connected. The crate `links` has the rule.
@@ -57,7 +59,9 @@ impl RaftStage {
                 is_replicating: progress.is_replicating(),
             })
         };
-        let peers: Vec<Peer> = self.peer_ids().into_iter().filter_map(peer).collect();
+        let mut peers: Vec<Peer> = self.peer_ids().into_iter().filter_map(peer).collect();
+        // The voter with the longest log takes over soonest.
+        peers.sort_by_key(|peer| Reverse(self.node.progress(peer.id).map(|progress| progress.matched)));
         let Some(HandOver { to, reason }) = self.links.successor(now, status.hard_state.term, &peers) else {
             return;
         };
@@ -69,7 +73,8 @@ impl RaftStage {
                     help = "check the network and the firewall between this member and the remote peer",
                     "the link to a voter is cut; handing leadership over to a member that reaches it"
                 );
-                self.hand_over(to, "cut-link");
+                self.count_hand_over("cut-link");
+                self.node.transfer_leader(to);
             }
             Reason::PacketLoss { percent } => {
                 tracing::warn!(
@@ -78,13 +83,14 @@ impl RaftStage {
                     help = "check this machine's network interface and its cable or switch port (ip -s link, ss -ti)",
                     "this member loses packets; handing leadership over"
                 );
-                self.hand_over(to, "packet-loss");
+                self.count_hand_over("packet-loss");
+                // A transfer first sends the successor every entry, which a lossy link may never manage in time.
+                self.node.resign(to);
             }
         }
     }
 
-    fn hand_over(&mut self, to: NodeId, reason: &str) {
+    fn count_hand_over(&self, reason: &str) {
         self.local.metrics.server.hand_overs.with_label_values(&[reason]).inc();
-        self.node.transfer_leader(to);
     }
 }

@@ -76,6 +76,8 @@ pub struct RaftStage {
     compaction_due: Option<(Index, ConfState)>,
     unsynced: Unsynced,
     links: Links,
+    /// The last term in which this process was a candidate.
+    term_sought: Term,
     /// The notes to send at the end of this turn.
     notes: Vec<(MemberId, Note)>,
     /// The last acknowledgement sent to the leader, and its time.
@@ -152,6 +154,7 @@ impl RaftStage {
             compaction_due: None,
             unsynced: Unsynced::default(),
             links: Links::new(shared.local.member_id.0, shared.local.config.election_timeout),
+            term_sought: Term::ZERO,
             notes: Vec::new(),
             acknowledged: None,
             late_commit: None,

@@ -40,11 +40,10 @@ impl RaftStage {
 
     pub(super) fn report_links(&mut self, now: Duration) {
         let status = self.node.basic_status();
-        let seeks_term = matches!(status.soft_state.role, Role::Candidate | Role::Leader);
-        let standing = links::Standing {
-            term_sought: seeks_term.then_some(status.hard_state.term),
-            can_lead: self.can_lead(now),
-        };
+        if matches!(status.soft_state.role, Role::Candidate | Role::Leader) {
+            self.term_sought = status.hard_state.term;
+        }
+        let standing = links::Standing { term_sought: self.term_sought, can_lead: self.can_lead(now) };
         let report = self.links.report(now, standing);
         self.notes.extend(self.links.peers().map(|id| (MemberId(id), Note::Report(report.clone()))));
     }

@@ -43,15 +43,18 @@ impl RaftStage {
             return self.hold(HeldChange::Own(id, change.clone()));
         }
         let term = status.hard_state.term;
-        let takes_notes = self.links.has_announced(self.local.clock.elapsed(), leader.0, term);
+        let now = self.local.clock.elapsed();
+        let has_announced =
+            matches!(proposal, Proposal::Request(_)) && self.links.has_announced(now, leader.0, term);
+        let takes_notes = has_announced && self.local.network.carries_notes(leader);
+        if has_announced && !takes_notes && self.links.has_answered(now, leader.0) {
+            // The connection has just ended, probably together with the leader's process.
+            return self.park(id, proposal);
+        }
         let request = match &proposal {
             Proposal::Request(data) if takes_notes || self.leads_in(term) => Some(data),
             _ => None,
         };
-        if takes_notes && request.is_some() && !self.local.network.carries_notes(leader) {
-            // The connection has just ended, probably together with the leader's process.
-            return self.park(id, proposal);
-        }
         if !self.in_flight.waiters.note_proposed(id, term, request) {
             return;
         }
