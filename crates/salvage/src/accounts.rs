@@ -45,6 +45,12 @@ fn shows_auth_on(request: &Request) -> bool {
         || matches!(request.command, Command::Auth(auth::Command::Enable(_) | auth::Command::Authenticate(_)))
 }
 
+/// Returns whether authentication is on in `image`, or one of the `later` entries turns it on.
+pub(crate) fn is_or_will_be_on(image: &Image, later: &[Entry]) -> bool {
+    let enables = |command| matches!(command, Command::Auth(auth::Command::Enable(_)));
+    image.tables.is_auth_enabled() || later.iter().filter_map(command).any(enables)
+}
+
 /// Returns whether the entries write keys, and none of them comes from a user or concerns authentication.
 pub(crate) fn shows_auth_off(entries: &[Entry]) -> bool {
     let mut requests = entries.iter().filter_map(request);

@@ -13,7 +13,7 @@ use raft::{Entry, Index, Term};
 use storage::snapshot::{self, Checksum};
 use storage::{Applied, Bucket, STORAGE_VERSION, Write};
 
-use crate::accounts::{LastEnabled, shows_auth_off};
+use crate::accounts::{LastEnabled, is_or_will_be_on, shows_auth_off};
 use crate::database::{Database, Root};
 use crate::error::{Error, Result};
 use crate::files;
@@ -218,7 +218,8 @@ impl Sources<'_> {
         older().for_each(|other| patch::auth_from(&mut image, other));
         let has_lost_accounts =
             [Bucket::AuthUsers, Bucket::AuthRoles].iter().any(|it| image.broken.contains(it));
-        if image.broken.contains(&Bucket::Auth) || (has_lost_accounts && image.tables.is_auth_enabled()) {
+        let entries = self.log.continuation(applied);
+        if image.broken.contains(&Bucket::Auth) || (has_lost_accounts && is_or_will_be_on(&image, entries)) {
             return Ok(None);
         }
         if has_lost_accounts {
@@ -246,7 +247,6 @@ impl Sources<'_> {
         let reproduced = reproduce(&mut image, self.log)?;
         report.restored_by_replay = reproduced.restored;
         note_corrections(&reproduced.corrected, report);
-        let entries = self.log.continuation(applied);
         if image.gaps.is_empty() && !image.broken.contains(&Bucket::Lease) {
             replay::continue_whole(&mut image, entries)?;
             return Ok(Some((image, Losses::default())));

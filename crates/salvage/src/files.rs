@@ -78,7 +78,7 @@ pub(crate) fn write(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<()> {
 }
 
 /// Durably moves a file or directory, also to another file system. If it is interrupted, `from` still exists or `to`
-/// is complete.
+/// is complete. A file appears at `to` only once it is complete.
 pub(crate) fn relocate(disk: &dyn Disk, from: &Path, to: &Path) -> Result<()> {
     make_dirs(disk, parent_of(to))?;
     match disk.rename(from, to) {
@@ -89,7 +89,9 @@ pub(crate) fn relocate(disk: &dyn Disk, from: &Path, to: &Path) -> Result<()> {
                 disk.remove_dir(from).map_err(Error::io("remove", from))?;
             }
             Err(_) => {
-                copy(disk, from, to).map_err(Error::io("copy", from))?;
+                let unfinished = parent_of(to).join("copy.tmp");
+                copy(disk, from, &unfinished).map_err(Error::io("copy", from))?;
+                disk.rename(&unfinished, to).map_err(Error::io("rename", &unfinished))?;
                 sync_dir(disk, parent_of(to))?;
                 disk.remove_file(from).map_err(Error::io("remove", from))?;
             }

@@ -239,6 +239,6 @@ pub(crate) fn overlaps<'g>(gaps: &'g [Gap], range: &'g Gap) -> impl Iterator<Ite
 /// Returns the first and the last revision that a gap touches. The last is `None` if it is unknown.
 pub(crate) fn revisions_of(gap: &Gap) -> (u64, Option<u64>) {
     let first = gap.start.main.get().max(2);
-    let last = gap.end.main.get() - u64::from(gap.end.sub == 0);
+    let last = gap.end.main.get().saturating_sub(u64::from(gap.end.sub == 0));
     (first, (gap.end != OPEN_END).then_some(last.max(first)))
 }

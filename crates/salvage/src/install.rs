@@ -123,7 +123,11 @@ fn exchange(disk: &dyn Disk, paths: &Paths, kept: &Path) -> Result<()> {
     let live_dirs = [paths.snap_dir(), paths.wal_dir.clone(), member_dir.clone()];
     if !exists(disk, &staging.join(MOVED_MARK))? {
         make_dirs(disk, kept)?;
-        move_some(&paths.snap_dir(), &kept.join("snap"), &|name| name != "lost+found")?;
+        // Once the old database file is kept, one in its place comes from a start of etcd that failed on the blocker.
+        // The new file replaces that one.
+        let is_database_kept = exists(disk, &kept.join("snap/db"))?;
+        let is_old = |name: &str| name != "lost+found" && !(name == "db" && is_database_kept);
+        move_some(&paths.snap_dir(), &kept.join("snap"), &is_old)?;
         let is_of_log =
             |name: &str| name.contains(".wal") || name.ends_with(".tmp") || name == wal::DAMAGED_DIR;
         move_some(&paths.wal_dir, &kept.join("wal"), &|name| name != BLOCKER && is_of_log(name))?;

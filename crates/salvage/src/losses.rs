@@ -203,7 +203,10 @@ impl Losses {
                 }
                 for slot in written {
                     let key = slot.record().key;
-                    self.keys.remove(key);
+                    // The key's lost write may have detached it from the lease.
+                    if self.keys.remove(key).is_some() && operations.revoked_lease.is_some() {
+                        self.keys.insert(owned(key), Fate::LostOrDeleted);
+                    }
                     self.doubtful.remove(key);
                     certain.remove(key);
                     // Only the keys of `live` are used from here on.
@@ -330,7 +333,9 @@ fn count_replaced(image: &Image) -> u64 {
         replaced += match previous {
             None | Some((0, _)) if slot.at.tombstone => 1,
             _ if slot.at.tombstone => 0,
-            Some((created, earlier)) if created == create_revision => version.saturating_sub(earlier + 1),
+            Some((created, earlier)) if created == create_revision => {
+                version.saturating_sub(earlier).saturating_sub(1)
+            }
             // Of the records before the compaction, only one was left.
             _ if create_revision <= compacted.to_wire() => 1,
             _ => version - 1,

@@ -1,8 +1,10 @@
 //! Finds out which member a directory belongs to, and makes that member the only voter.
 
+use std::collections::BTreeSet;
+
 use disk::Disk;
 use membership::{Attributes, Cluster, ClusterId, Member, MemberChange, MemberId};
-use raft::{EntryId, Index, Term};
+use raft::{ConfChangeType, ConfChangeV2, EntryId, Index, Term};
 use storage::{Bucket, v2_store};
 
 use crate::error::{Error, Result};
@@ -72,7 +74,10 @@ impl Identity {
         };
         let others: Vec<Member> =
             cluster.members().filter(|member| member.id != member_id).cloned().collect();
-        let voters: Vec<String> = others.iter().filter(|other| !other.is_learner).map(describe).collect();
+        let mut voters: Vec<String> = others.iter().filter(|other| !other.is_learner).map(describe).collect();
+        let is_new =
+            |id: &MemberId| *id != member_id && cluster.member(*id).is_none_or(|known| known.is_learner);
+        voters.extend(later_voters(log, image.applied().index).filter(is_new).map(|id| id.to_string()));
         let me = cluster.member(member_id).cloned();
         let is_lone = voters.is_empty() && me.is_some() && !image.broken.contains(&Bucket::Members);
         if !is_lone && options.others == Others::Refuse {
@@ -107,6 +112,24 @@ impl Identity {
         image.tables.apply(storage::Write { bucket: Bucket::MembersRemoved, key, value: None });
         Ok(Identity { member_id, cluster_id, cluster: cluster_of(&image.tables)? })
     }
+}
+
+/// Returns the voters that the log shows after `applied`, for example beyond a hole.
+fn later_voters(log: &Log, applied: Index) -> impl Iterator<Item = MemberId> {
+    let snapshot =
+        log.snapshots.iter().filter(|record| record.index > applied).max_by_key(|record| record.index);
+    let conf_state = snapshot.and_then(|record| record.conf_state.as_ref());
+    let mut voters: BTreeSet<u64> = conf_state.into_iter().flat_map(|it| it.voters.iter().copied()).collect();
+    let entries = log.after(snapshot.map_or(applied, |record| record.index));
+    let changes = entries.iter().filter_map(|entry| ConfChangeV2::from_entry(entry).ok()?);
+    for single in changes.flat_map(|change| change.changes) {
+        match single.change {
+            ConfChangeType::AddNode => _ = voters.insert(single.node_id),
+            ConfChangeType::RemoveNode => _ = voters.remove(&single.node_id),
+            ConfChangeType::AddLearnerNode | ConfChangeType::UpdateNode => {}
+        }
+    }
+    voters.into_iter().map(MemberId)
 }
 
 fn ids_without_log(cluster: &Cluster, options: &Options) -> Result<(MemberId, ClusterId)> {

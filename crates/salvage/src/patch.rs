@@ -5,6 +5,7 @@
 //! [`Image::copies`], and are exported.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use apply::Command;
 use bolt::Reached;
@@ -30,6 +31,7 @@ pub(crate) fn from_image(image: &mut Image, other: &Image) -> u64 {
     if other.compacted() > compacted || !is_same_history(image, other) {
         return 0;
     }
+    finish_compaction(image, other);
     let floor = first_after(compacted);
     let uncompacted = first_after(other.fully_compacted())..floor;
     let knows_compacted_state = other.revision() >= compacted && !other.touches_gap(&uncompacted);
@@ -56,6 +58,17 @@ pub(crate) fn from_image(image: &mut Image, other: &Image) -> u64 {
     image.insert(found)
 }
 
+/// Deletes the records that `other` has compacted away, and `image` not yet. `other` lacks their tombstones, so it
+/// cannot replace one that `image` has lost.
+fn finish_compaction(image: &mut Image, other: &Image) {
+    let finished = other.fully_compacted();
+    if finished > image.fully_compacted() {
+        let is_needed =
+            |at: RevisionPair| at.main > finished || other.find(at).is_some() || other.is_in_gap(at);
+        Arc::make_mut(&mut image.records).retain(|slot| is_needed(slot.at.revision));
+    }
+}
+
 /// Returns whether nearly all records that both images hold are equal. After a restore, revisions are used again.
 pub(crate) fn is_same_history(image: &Image, other: &Image) -> bool {
     let pairs = image.records.iter().filter_map(|slot| Some((slot, other.find(slot.at.revision)?)));
@@ -76,7 +89,11 @@ pub(crate) fn from_loose_pages(image: &mut Image, database: &Database, reached: 
     let (mut found, mut spans) = (std::mem::take(&mut image.copies), Vec::new());
     database.loose_records(reached, &mut |leaf| {
         let span = leaf[0].at.revision..directly_after(leaf[leaf.len() - 1].at.revision);
-        if image.touches_gap(&span) && !leaf.iter().any(lost_a_sector) {
+        // Such a leaf is damaged, or is left from a history that a restore has abandoned.
+        let contradicts = |slot: &Slot| {
+            image.find(slot.at.revision).is_some_and(|it| (it.at, it.crc) != (slot.at, slot.crc))
+        };
+        if image.touches_gap(&span) && !leaf.iter().any(|slot| lost_a_sector(slot) || contradicts(slot)) {
             spans.push(span);
             found.extend(leaf.into_iter().filter(|slot| image.is_in_gap(slot.at.revision)));
         }

@@ -127,7 +127,7 @@ pub fn plan(disk: &Arc<dyn Disk>, options: &Options, progress: &Progress<'_>) ->
     }
     accounts::note_lost_changes(&image, &log, &mut report);
     let identity = Identity::settle(options, &log, &mut image, &mut report.notes)?;
-    report.new_revision = raised_revision(&image, &log, known_revision)?;
+    report.new_revision = raised_revision(&image, &log, known_revision, end)?;
     report.kept_in = install::vacant_name(&**disk, paths)?;
     let (index, term) = (end.max(image.applied().index).plus(BUMP), log.term.max(applied.term).next().next());
     let (disk, paths) = (disk.clone(), paths.clone());
@@ -372,8 +372,8 @@ fn describe(image: &Image, live: &Live, losses: &Losses, log: &Log, end: Index, 
     }
 }
 
-/// Returns a revision above all that any source shows.
-fn raised_revision(image: &Image, log: &Log, known: u64) -> Result<Revision> {
+/// Returns a revision above all that any source shows. `end` is the last index that the member is known to have had.
+fn raised_revision(image: &Image, log: &Log, known: u64, end: Index) -> Result<Revision> {
     let compactions = log.entries.iter().filter_map(|entry| match command(entry)? {
         // A client may have asked for a revision in the future.
         Command::Compaction(request) => u64::try_from(request.revision).ok().filter(|it| *it < BUMP * BUMP),
@@ -382,7 +382,9 @@ fn raised_revision(image: &Image, log: &Log, known: u64) -> Result<Revision> {
     let copies = image.copies.iter().map(|slot| slot.main().get());
     let is_unknown = image.gaps.last().is_some_and(|gap| revisions_of(gap).1.is_none());
     let hints = compactions.chain(copies).filter(|_| is_unknown).max().unwrap_or(0);
-    let latest = image.revision().get().max(known).max(hints);
+    // An entry adds at most one revision, and a recovery raises the index as far as the revision.
+    let by_index = if is_unknown || end > image.applied().index { end.0 } else { 0 };
+    let latest = image.revision().get().max(known).max(hints).max(by_index);
     let raised = latest.checked_add(BUMP).and_then(Revision::new).filter(|raised| *raised < Revision::MAX);
     raised.ok_or(Error::RevisionTooLarge(latest))
 }

@@ -51,9 +51,9 @@ pub(crate) fn reproduce(image: &mut Image, log: &Log) -> Result<Reproduced> {
     }
     for (anchor, writer, is_only_writer) in attempts.into_iter().take(ATTEMPTS_MAX) {
         let start = first_after(image.records[anchor].main());
-        if let Some(written) =
-            (Attempt { image, start, entries: &run[writer + 1..], is_only_writer }).run()?
-        {
+        let attempt =
+            Attempt { image, writers: &writers, start, entries: &run[writer + 1..], is_only_writer };
+        if let Some(written) = attempt.run()? {
             return Ok(adopt(image, start, written));
         }
     }
@@ -103,6 +103,7 @@ fn is_same_write(one: &Slot, other: &Slot) -> bool {
 
 struct Attempt<'a> {
     image: &'a Image,
+    writers: &'a Writers,
     /// The first revision after the anchor's.
     start: RevisionPair,
     /// The entries after the anchor's, up to the image's applied index.
@@ -132,13 +133,13 @@ impl Attempt<'_> {
             // With keys missing, a condition may be decided wrongly, and no survivor shows that within a gap. But if all
             // entries there have written, the number of revisions confirms them.
             let is_guess = operations.has_writes() && (slots.is_empty() || operations.has_alternatives);
-            if !is_state_known && operations.is_conditional() && is_guess && image.is_in_gap(next) {
+            if !is_state_known && is_guess && image.is_in_gap(next) {
                 return Ok(None);
             }
             for slot in slots {
                 match survivors.next_if(|survivor| survivor.at.revision <= slot.at.revision) {
                     Some(survivor) if (survivor.at, &survivor.value) == (slot.at, &slot.value) => {}
-                    Some(survivor) if survivor.is_checked || survivor.at.revision != slot.at.revision => {
+                    Some(survivor) if survivor.is_checked || survivor.at != slot.at => {
                         return Ok(None);
                     }
                     Some(survivor) if is_same_write(survivor, &slot) => {
@@ -146,6 +147,8 @@ impl Attempt<'_> {
                         written.push(survivor.clone());
                         continue;
                     }
+                    // The log has this record too, so it is intact, and the replay has shifted the revisions.
+                    Some(survivor) if !self.writers.of(survivor).is_empty() => return Ok(None),
                     Some(_) if slot.at.tombstone || operations.has_put_of(&slot.record()) => corrections += 1,
                     Some(_) => return Ok(None),
                     None if image.is_in_gap(slot.at.revision) || survivors.peek().is_none() => {}

@@ -31,6 +31,10 @@ fn no_member_starts_from_a_half_done_recovery_and_a_second_run_completes_it() {
             let dir = Dir { disk, keys: dir.keys.clone() };
             if is_interrupted(&dir.disk, &outside).unwrap() {
                 assert!(wal::sync_and_drop_cache(&dir.disk, &outside.wal_dir).is_err(), "at {point}");
+                // Before Go's etcd fails on the log, it creates a missing database file.
+                if !dir.disk.exists(&paths().database()).unwrap() {
+                    dir.disk.write(&paths().database(), b"blank").unwrap();
+                }
                 // The second run finds the log without being told.
                 finished += finish_interrupted(&dir.disk, &paths()).unwrap().iter().count();
             } else if dir.disk.read(&paths().database()).unwrap() == damaged {

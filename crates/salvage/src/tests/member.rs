@@ -9,14 +9,14 @@ use auth::Caller;
 use bolt::{Db, Layout, Position, RawFile, Seen};
 use bytes::Bytes;
 use disk::{Disk, MemDisk, OpenMode};
-use membership::{Attributes, MemberId};
+use membership::{Attributes, MemberChange, MemberId};
 use mvcc::{Record, RecordKey, Revision, compact_revision_to_bytes};
 use prost::Message;
 use proto::etcdserverpb::{
     CompactionRequest, Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, compare, request_op,
 };
 use proto::walpb;
-use raft::{ConfState, Entry, EntryKind, HardState, Index, Term};
+use raft::{ConfChange, ConfState, Entry, EntryKind, HardState, Index, Term};
 use storage::{Applied, Bucket, Buckets, FINISHED_COMPACT, STORAGE_VERSION, SnapFile, Write, v2_store};
 use wal::{SnapshotRecord, Wal};
 
@@ -67,6 +67,15 @@ pub fn put_request(key: &str, value: &str) -> PutRequest {
     PutRequest { key: bytes(key), value: bytes(value), ..PutRequest::default() }
 }
 
+fn voter(id: u64) -> membership::Member {
+    membership::Member {
+        id: MemberId(id),
+        peer_urls: vec![format!("http://m{id}:2380")],
+        is_learner: false,
+        attributes: Attributes { name: format!("m{id}"), client_urls: Vec::new() },
+    }
+}
+
 impl Member {
     pub fn new(writer: Writer) -> Member {
         Member::of_cluster(writer, 1)
@@ -93,13 +102,7 @@ impl Member {
         let (applied, keys, caller) = (Applied::default(), Keys::new(), Caller::default());
         let mut member =
             Member { disk, wal, db, pins: Vec::new(), replay, applied, revision: 1, keys, caller };
-        let founder = |id| membership::Member {
-            id: MemberId(id),
-            peer_urls: vec![format!("http://m{id}:2380")],
-            is_learner: false,
-            attributes: Attributes { name: format!("m{id}"), client_urls: Vec::new() },
-        };
-        let founders: Vec<_> = (1..=voters).map(founder).collect();
+        let founders: Vec<_> = (1..=voters).map(voter).collect();
         storage::first_entries(&founders).into_iter().for_each(|entry| member.apply(entry));
         member
     }
@@ -167,11 +170,33 @@ impl Member {
         self.keys.remove(key);
     }
 
-    pub fn compact(&mut self) {
+    pub fn add_voter(&mut self, id: u64) {
+        let context = MemberChange::context(&voter(id)).into();
+        self.change_members(ConfChange { context, ..ConfChange::add_node(id) });
+    }
+
+    pub fn remove_voter(&mut self, id: u64) {
+        self.change_members(ConfChange::remove_node(id));
+    }
+
+    fn change_members(&mut self, change: ConfChange) {
+        self.apply(Entry { term: Term(2), index: self.applied.index.next(), ..change.to_entry() });
+    }
+
+    pub fn can_compact(&self) -> bool {
+        self.replay.tables.compactions().scheduled.is_none_or(|last| last.get() < self.revision)
+    }
+
+    /// Applies a compaction, but deletes no record yet.
+    pub fn schedule_compaction(&mut self) {
         self.propose(Command::Compaction(CompactionRequest {
             revision: self.revision as i64,
             physical: true,
         }));
+    }
+
+    pub fn compact(&mut self) {
+        self.schedule_compaction();
         let (read, mut newest, mut garbage) = (self.db.begin_read(), BTreeMap::new(), Vec::new());
         for (at, value) in storage::pairs(&read, Bucket::Key).unwrap() {
             garbage.extend(newest.insert(Record::parse(value).unwrap().key, at));
@@ -243,6 +268,31 @@ pub struct Dir {
 }
 
 impl Dir {
+    /// Returns the same files on another disk.
+    pub fn copy(&self) -> Dir {
+        let disk = MemDisk::new();
+        for dir in [paths().snap_dir(), paths().wal_dir] {
+            disk::make_dirs(&disk, &dir).unwrap();
+            for path in self.disk.list(&dir).unwrap().iter().map(|name| dir.join(name)) {
+                disk.write(&path, &self.disk.read(&path).unwrap()).unwrap();
+            }
+        }
+        Dir { disk, keys: self.keys.clone() }
+    }
+
+    /// Logs the first request after a recovery.
+    pub fn append_to_log(&self, command: Command) {
+        let snapshot = wal::valid_snapshots(&self.disk, &paths().wal_dir).unwrap().pop().unwrap();
+        let options = wal::Options { segment_bytes: 4096, zero_ahead_bytes: 0 };
+        let (mut wal, _) =
+            Wal::open(Arc::new(self.disk.clone()), &paths().wal_dir, snapshot.id(), options).unwrap();
+        let data = Request { id: 0, caller: Caller::default(), command }.encode();
+        let entry = Entry { term: Term(9), index: snapshot.index.next(), kind: EntryKind::Normal, data };
+        wal.append(Some(&HardState { term: entry.term, vote: Some(1), commit: entry.index }), &[entry])
+            .unwrap();
+        wal.close().unwrap();
+    }
+
     pub fn change(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
         let mut bytes = self.disk.read(path).unwrap();
         change(&mut bytes);

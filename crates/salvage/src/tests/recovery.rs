@@ -20,7 +20,7 @@ use crate::{Diagnosis, Error, Fate, Options, Others, Report};
 
 const BOTH: [Writer; 2] = [Writer::Kelson, Writer::Etcd];
 
-fn fate(report: &Report, key: &str) -> Option<Fate> {
+pub fn fate(report: &Report, key: &str) -> Option<Fate> {
     report.keys.get(key.as_bytes()).copied()
 }
 
@@ -28,12 +28,12 @@ fn base64(text: &str) -> String {
     Json::Bytes(Bytes::copy_from_slice(text.as_bytes())).to_string()
 }
 
-fn with_backup(dir: &Dir, backup: &[u8]) -> Options {
+pub fn with_backup(dir: &Dir, backup: &[u8]) -> Options {
     dir.disk.write(Path::new("/backup"), backup).unwrap();
     Options { backup: Some("/backup".into()), ..options() }
 }
 
-fn enable_auth(member: &mut Member) {
+pub fn add_accounts(member: &mut Member) {
     for name in ["root", "alice", "bob"] {
         let hashed_password = "aGFz".repeat(40);
         let user = AuthUserAddRequest { name: name.into(), hashed_password, ..Default::default() };
@@ -42,12 +42,16 @@ fn enable_auth(member: &mut Member) {
     member.propose(Command::Auth(AuthRoleAddRequest { name: "root".into() }.into()));
     member
         .propose(Command::Auth(AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() }.into()));
+}
+
+fn enable_auth(member: &mut Member) {
+    add_accounts(member);
     member.propose(Command::Auth(AuthEnableRequest {}.into()));
     member.caller = Caller { user: "root".into(), auth_revision: 100 };
 }
 
 /// Zeroes the log record that contains `text`.
-fn punch_hole(dir: &Dir, text: &str) {
+pub fn punch_hole(dir: &Dir, text: &str) {
     let (segment, offset) = dir.locate_in_log(text);
     dir.change(&segment, |bytes| bytes[offset - 20..offset + 30].fill(0));
 }
@@ -57,7 +61,7 @@ fn is_auth_on(dir: &Dir) -> bool {
 }
 
 /// Returns a directory with 40 keys, whose log has none of them.
-fn purged(writer: Writer) -> Dir {
+pub fn purged(writer: Writer) -> Dir {
     let mut member = Member::new(writer);
     member.fill("k", 40);
     member.purge();
