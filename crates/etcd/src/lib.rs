@@ -12,6 +12,7 @@ mod data_dir;
 mod data_dir_watch;
 mod default_host;
 mod discovery;
+mod earlier_peers;
 mod edge_config;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;

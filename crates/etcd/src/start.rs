@@ -19,22 +19,20 @@ use transport::ListenUrl;
 use transport::tls::CertificatesInUse;
 
 use crate::data_dir;
+use crate::earlier_peers;
 use crate::edge_config;
 use crate::log;
 use crate::logging::{self, Level};
-use crate::member_config::{self, MemberData};
+use crate::member_config;
 use crate::signals::{self, ImmediateExit, ShutdownSignal, ShutdownSignals};
 use crate::unsynced_disk::UnsyncedDisk;
-use crate::url::{Url, texts};
+use crate::url::texts;
 use crate::{advice, banner, certificates, data_dir_watch, default_host, discovery, notify, restart};
 
 /// The limit of the thread pool that reads large ranges. Its threads never exit, and the first is created at
 /// start-up. So a range request cannot crash the member when the system refuses new threads.
 const BLOCKING_THREADS_MAX: usize = 16;
 const FOR_EVER: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
-
-/// How long a member that founds a cluster alone waits for calls from earlier peers, which retry ten times a second.
-const EARLIER_PEERS_WAIT: Duration = Duration::from_secs(1);
 
 /// Runs the member until it stops. Does not return if a signal stops it.
 pub fn run(mut settings: Settings) -> ExitCode {
@@ -115,9 +113,10 @@ async fn run_member(mut settings: Settings, immediate_exit: ImmediateExit) -> En
     log_serving(settings, &server);
     tokio::spawn(certificates::check_periodically(certificates, server.clone()));
 
+    let peers_have_called = earlier_peers::wait(server.config(), data, server.stopping());
     // Until the member is ready, a signal ends the process immediately, without a leadership transfer.
     tokio::select! {
-        _ = async { tokio::join!(member.ready(), wait_for_earlier_peers(&server, data), metrics_served) } => {}
+        _ = async { tokio::join!(member.ready(), peers_have_called, metrics_served) } => {}
         served = &mut clients => ended_early(served),
     }
     // Do not announce readiness if the member has failed in the meantime.
@@ -179,24 +178,6 @@ async fn run_member(mut settings: Settings, immediate_exit: ImmediateExit) -> En
         log!(Level::Warn, "stopped, because this member was removed from its cluster", "help" => help);
     }
     end
-}
-
-/// Delays clients at the first start of a lone member. If it has lost its data, its peers then stop it before it
-/// serves an empty store. A member at this machine's own loopback address, as in development, does not wait.
-async fn wait_for_earlier_peers(server: &Server, data: MemberData) {
-    let is_local = |url: &String| {
-        Url::parse(url).is_ok_and(|url| {
-            url.scheme().is_unix() || matches!(url.host_port(), Some(("localhost" | "127.0.0.1" | "::1", _)))
-        })
-    };
-    let config = server.config();
-    if data == MemberData::Absent
-        && config.named_members.len() == 1
-        && !config.initial_advertise_peer_urls.iter().all(is_local)
-    {
-        let mut stopping = server.stopping();
-        let _ = tokio::time::timeout(EARLIER_PEERS_WAIT, stopping.wait_for(Option::is_some)).await;
-    }
 }
 
 fn log_peer_listeners(settings: &Settings, text: &str) {

@@ -140,7 +140,7 @@ fn target_dir() -> PathBuf {
 
 fn cargo_in(copy: &Path, arguments: &[&str]) -> std::process::Command {
     let mut cargo = cargo(arguments);
-    cargo.current_dir(copy).env("CARGO_TARGET_DIR", target_dir()).env("RUSTFLAGS", "-A unused");
+    cargo.current_dir(copy).env("CARGO_TARGET_DIR", target_dir());
     cargo
 }
 
@@ -162,7 +162,7 @@ fn test(copy: &Path, package: &str, target: &str, name: &str) -> Result<Option<S
 fn simulate(copy: &Path, mutant: &Mutant, arguments: &[&str]) -> Result<Option<String>, Failure> {
     let mut build =
         cargo_in(copy, &["build", "--quiet", "--profile", "sim", "--locked", "--package", "raft-sim"]);
-    if !build.status()?.success() {
+    if !build.env("RUSTFLAGS", "-A unused").status()?.success() {
         return Err(Failure(format!("{} does not build", mutant.name)));
     }
     let mut sim = std::process::Command::new(target_dir().join("sim").join("raft-sim"));

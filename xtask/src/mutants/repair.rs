@@ -62,6 +62,17 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: history("world::repair_tests::an_emptied_first_member_returns_to_its_cluster"),
     },
     Mutant {
+        name: "a founder does not wait for its earlier peers",
+        file: "etcd/src/earlier_peers.rs",
+        from: "const WAIT: Duration = Duration::from_secs(1);",
+        to: "const WAIT: Duration = Duration::ZERO;",
+        check: Check::Test {
+            package: "etcd",
+            target: "--lib",
+            name: "earlier_peers::tests::an_emptied_first_member_serves_nobody_before_its_peers_can_call",
+        },
+    },
+    Mutant {
         name: "a commit copies a page without checking it again",
         file: "bolt/src/page.rs",
         from: "at.crc.map_or(Ok(()), |crc| self.verify(at.id, self.span(at.id)?, crc))",
