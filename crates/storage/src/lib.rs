@@ -1,11 +1,12 @@
-//! The contents of a member's files: the buckets of the database file, `.snap` files with their v2 store, and
-//! the first log entries. The server and the offline tools share this crate, and with it one way to replace the
-//! database file and one verifier of snapshots.
+//! The contents of a member's files: the buckets of the database file, `.snap` files with their v2 store, the
+//! first log entries, and the marker of a repair. The server and the offline tools share this crate, and with it one
+//! way to replace the database file and one verifier of snapshots.
 //!
 //! The crate is a core: no waiting, no threads, no clock. It accesses files through the `disk` traits.
 
 mod database_file;
 mod first_log;
+pub mod repair_marker;
 mod schema;
 mod snap_file;
 pub mod snapshot;

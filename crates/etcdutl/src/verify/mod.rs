@@ -8,10 +8,11 @@ mod tests;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-use disk::{Disk, OpenMode};
+use disk::Disk;
 use golang::system_error;
 use membership::{ClusterId, MemberId};
 use raft::{Index, Term};
+use storage::repair_marker::Marker;
 use storage::snapshot::{self, Checksum, Leaks};
 
 use crate::progress::Progress;
@@ -93,7 +94,8 @@ pub fn data_dir(disk: &dyn Disk, dir: &Path, wal_dir: &Path) -> Result<Report, V
     report.is_repairing = disk.exists(&wal_dir.join(wal::REPAIR_MARKER)).unwrap_or(false);
     log::check(disk, wal_dir, intact.as_ref(), &db_path, &mut report)?;
     if report.is_repairing {
-        report.is_waiting_with_data = is_waiting_with_data(disk, wal_dir);
+        report.is_waiting_with_data =
+            matches!(Marker::read(disk, wal_dir), Ok(Some(marker)) if marker.has_data_in_place());
         return Ok(report);
     }
     if report.lacks_log && opened.is_none() {
@@ -106,17 +108,6 @@ pub fn data_dir(disk: &dyn Disk, dir: &Path, wal_dir: &Path) -> Result<Report, V
         report.damage.push(format!("{} is missing", db_path.display()));
     }
     Ok(report)
-}
-
-/// Returns whether the repair's marker shows a member that had data, and has not moved its files yet. The server's
-/// `state/repair/marker.rs` writes the marker, as compact JSON.
-fn is_waiting_with_data(disk: &dyn Disk, wal_dir: &Path) -> bool {
-    const MARKER_BYTES_MAX: usize = 1 << 20;
-    let (path, mut bytes) = (wal_dir.join(wal::REPAIR_MARKER).join("repair.json"), vec![0; MARKER_BYTES_MAX]);
-    let read = disk.open(&path, OpenMode::ReadOnly).and_then(|file| file.read_at(&mut bytes, 0));
-    let text = String::from_utf8_lossy(&bytes[..read.unwrap_or(0)]);
-    let is_before_move = text.contains(r#""step":"silent""#) || text.contains(r#""step":"clearing""#);
-    is_before_move && text.contains(r#""holds-data":true"#)
 }
 
 /// Checks a snapshot, or a copy of a database file.

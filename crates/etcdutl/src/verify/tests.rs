@@ -10,6 +10,7 @@ use prost::Message;
 use proto::walpb::Metadata;
 use raft::{Entry, HardState};
 use sha2::{Digest, Sha256};
+use storage::repair_marker::Step;
 use storage::{Bucket, Buckets, CONSISTENT_INDEX};
 use wal::{SegmentName, Wal};
 
@@ -138,12 +139,22 @@ fn missing_files_are_damage_unless_a_repair_is_unfinished() {
     let report = verify(&disk).unwrap();
     assert!(report.is_repairing && report.damage.is_empty(), "{report:?}");
     assert!(!report.is_waiting_with_data);
+    let refilling = Step::Refilling(raft::Answer { leader: 2, term: Term(3), index: Index(4) });
     for (holds_data, step, expected) in
-        [(true, "silent", true), (false, "silent", false), (true, "refilling", false)]
+        [(true, Step::Silent, true), (false, Step::Silent, false), (true, refilling, false)]
     {
-        let marker = format!(r#"{{"holds-data":{holds_data},"step":"{step}"}}"#);
-        disk.write(&Path::new(WAL).join(wal::REPAIR_MARKER).join("repair.json"), marker.as_bytes()).unwrap();
-        assert_eq!(verify(&disk).unwrap().is_waiting_with_data, expected, "{marker}");
+        let marker = Marker {
+            member_id: MemberId(1),
+            cluster_id: ClusterId(1),
+            members: Vec::new(),
+            evidence: String::new(),
+            holds_data,
+            is_from_start: true,
+            commit: Index::ZERO,
+            step,
+        };
+        marker.save(&disk, Path::new(WAL)).unwrap();
+        assert_eq!(verify(&disk).unwrap().is_waiting_with_data, expected, "{marker:?}");
     }
 }
 

@@ -48,7 +48,7 @@ impl Dir<'_> {
     /// Starts the member from its files, and repairs them if they are damaged.
     pub(super) fn start_or_repair(&self) -> Result<Booted> {
         let path = self.config.repair_marker();
-        match Marker::read(self.disk.as_ref(), self.config) {
+        match Marker::sync_and_read(self.disk.as_ref(), &self.wal_dir) {
             Ok(Some(marker)) if self.is_obsolete(&marker) => {
                 tracing::warn!(
                     error = marker.evidence,
@@ -334,11 +334,11 @@ impl Dir<'_> {
 
     pub(super) fn save_marker(&self, marker: &Marker) -> Result<()> {
         let action = format!("write {}", self.config.repair_marker().display());
-        marker.save(self.disk.as_ref(), self.config).map_err(io(action))
+        marker.save(self.disk.as_ref(), &self.wal_dir).map_err(io(action))
     }
 
     fn remove_marker(&self) -> Result<()> {
         let action = format!("remove {}", self.config.repair_marker().display());
-        Marker::remove(self.disk.as_ref(), self.config).map_err(io(action))
+        Marker::remove(self.disk.as_ref(), &self.wal_dir).map_err(io(action))
     }
 }

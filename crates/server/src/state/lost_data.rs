@@ -133,7 +133,7 @@ impl Local {
                     commit,
                     step,
                 };
-                match marker.save(self.repair.disk.as_ref(), &self.config) {
+                match marker.save(self.repair.disk.as_ref(), &self.config.wal_dir()) {
                     Ok(()) => return self.stop_with(StopReason::Restart),
                     Err(error) => tracing::error!(%error, "failed to write the marker of a repair"),
                 }

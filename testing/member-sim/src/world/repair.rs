@@ -19,6 +19,7 @@ use std::time::Duration;
 use disk::{Disk, MemDisk};
 use membership::{Member, MemberId};
 use server::{BootError, ClusterState, Server};
+use storage::repair_marker::{self, Marker};
 use tokio::runtime::Handle;
 
 use super::World;
@@ -72,10 +73,15 @@ impl Step {
         [Step::Unmarked, Step::Silent, Step::Clearing, Step::Moving, Step::Creating, Step::Refilling];
 
     pub fn of(slot: &Slot) -> Step {
-        let marker = slot.disk.read(&slot.config.repair_marker().join("repair.json")).unwrap_or_default();
-        let marker = String::from_utf8_lossy(&marker);
-        let is_named = |step: &Step| marker.contains(&format!(r#""step":"{step:?}""#).to_lowercase());
-        Step::ALL.into_iter().find(is_named).unwrap_or(Step::Unmarked)
+        let bytes = slot.disk.read(&Marker::path(&slot.config.wal_dir())).unwrap_or_default();
+        match Marker::parse(&bytes).map(|marker| marker.step) {
+            None => Step::Unmarked,
+            Some(repair_marker::Step::Silent) => Step::Silent,
+            Some(repair_marker::Step::Clearing(_)) => Step::Clearing,
+            Some(repair_marker::Step::Moving(_)) => Step::Moving,
+            Some(repair_marker::Step::Creating(_)) => Step::Creating,
+            Some(repair_marker::Step::Refilling(_)) => Step::Refilling,
+        }
     }
 }
 

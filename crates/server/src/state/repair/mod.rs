@@ -11,10 +11,10 @@
 //! store in memory, in order to answer probes and to talk to its peers.
 
 pub mod history;
-mod marker;
 mod obstacle;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -22,12 +22,25 @@ use disk::{Disk, File};
 use membership::MemberId;
 use parking_lot::Mutex;
 
-pub use marker::{Marker, Step, is_marked};
+use crate::config::Config;
+
 pub use obstacle::Obstacle;
+pub use storage::repair_marker::{Marker, Step, is_marked};
 
 /// Callers are not authenticated, so only this many of them, and of each one's URLs, are kept.
 const CALLERS_MAX: usize = 16;
 const URLS_MAX: usize = 4;
+
+impl Config {
+    pub fn repair_marker(&self) -> PathBuf {
+        self.wal_dir().join(wal::REPAIR_MARKER)
+    }
+
+    /// Returns the directory in which a repair keeps the old files.
+    pub fn damaged_dir(&self) -> PathBuf {
+        self.member_dir().join("damaged")
+    }
+}
 
 /// What a member tells its peers about its data. Go's etcd has no such answer, and counts as sound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -152,7 +152,10 @@ impl Repairer {
     async fn restart_to_refill(&self, mut marker: Marker, answer: Answer) {
         marker.step = Step::Clearing(answer);
         // A failed write may still have reached the disk, so the member must stay silent.
-        self.until_done(&marker, || marker.save(self.local.repair.disk.as_ref(), &self.local.config)).await;
+        self.until_done(&marker, || {
+            marker.save(self.local.repair.disk.as_ref(), &self.local.config.wal_dir())
+        })
+        .await;
         tracing::warn!(
             leader = self.name_of(&marker, answer.leader),
             term = answer.term.0,

@@ -25,7 +25,8 @@ impl Repairer {
             }
             sleep(local.config.heartbeat_interval / 2).await;
         }
-        self.until_done(&marker, || Marker::remove(local.repair.disk.as_ref(), &local.config)).await;
+        self.until_done(&marker, || Marker::remove(local.repair.disk.as_ref(), &local.config.wal_dir()))
+            .await;
         self.vote_again();
         let kept = marker.holds_data.then(|| local.config.damaged_dir().display().to_string());
         tracing::info!(error = marker.evidence, damaged_files = kept, "repaired this member from the others");

@@ -115,7 +115,10 @@ impl Repairer {
 
     async fn start_afresh(&self, marker: &Marker) {
         tracing::warn!("ending the repair: the other members expect a new member at this member's URLs");
-        self.until_done(marker, || Marker::remove(self.local.repair.disk.as_ref(), &self.local.config)).await;
+        self.until_done(marker, || {
+            Marker::remove(self.local.repair.disk.as_ref(), &self.local.config.wal_dir())
+        })
+        .await;
         self.local.stop_with(StopReason::Restart);
     }
 

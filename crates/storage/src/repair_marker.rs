@@ -1,4 +1,4 @@
-//! The marker: the record of a repair on disk.
+//! The marker: the record on disk of a repair from the other members. The server writes it, and the tools read it.
 //!
 //! It is a directory with the name of a log segment ([`wal::REPAIR_MARKER`]). Go's etcd and earlier releases fail to
 //! read that "segment", and exit. They would otherwise vote with what this member has forgotten.
@@ -12,8 +12,6 @@ use disk::{Disk, OpenMode};
 use membership::{ClusterId, Member, MemberId, decode_members, encode_members};
 use raft::{Answer, Index, Term};
 use serde_json::{Value, json};
-
-use crate::config::Config;
 
 const FILE: &str = "repair.json";
 /// A longer file is damaged.
@@ -47,29 +45,28 @@ pub struct Marker {
     pub step: Step,
 }
 
-impl Config {
-    pub fn repair_marker(&self) -> PathBuf {
-        self.wal_dir().join(wal::REPAIR_MARKER)
-    }
-
-    /// Returns the directory in which a repair keeps the old files.
-    pub fn damaged_dir(&self) -> PathBuf {
-        self.member_dir().join("damaged")
-    }
-}
-
 /// Returns whether a repair is under way in the member whose log is in `wal_dir`.
 pub fn is_marked(disk: &dyn Disk, wal_dir: &Path) -> io::Result<bool> {
-    disk.exists(&wal_dir.join(wal::REPAIR_MARKER).join(FILE))
+    disk.exists(&Marker::path(wal_dir))
 }
 
 impl Marker {
+    /// Returns the path of the marker's file.
+    pub fn path(wal_dir: &Path) -> PathBuf {
+        wal_dir.join(wal::REPAIR_MARKER).join(FILE)
+    }
+
+    /// Returns whether the member had data, and has not begun to move its files aside.
+    pub fn has_data_in_place(&self) -> bool {
+        self.holds_data && matches!(self.step, Step::Silent | Step::Clearing(_))
+    }
+
     /// Writes the marker atomically and durably. After an error, the old or the new one may be on the disk.
-    pub fn save(&self, disk: &dyn Disk, config: &Config) -> io::Result<()> {
-        let dir = config.repair_marker();
+    pub fn save(&self, disk: &dyn Disk, wal_dir: &Path) -> io::Result<()> {
+        let dir = wal_dir.join(wal::REPAIR_MARKER);
         disk::make_dirs(disk, &dir)?;
         // An earlier attempt may have failed before it had synced the new directory's name.
-        disk.sync_dir(&config.wal_dir())?;
+        disk.sync_dir(wal_dir)?;
         let line = self.to_json().to_string();
         let text = format!("{line}\n{:08x}\n", crc32c::crc32c(line.as_bytes()));
         let unfinished = dir.join("repair.tmp");
@@ -81,28 +78,34 @@ impl Marker {
         disk.sync_dir(&dir)
     }
 
+    /// Works like [`Marker::read`], and makes the marker durable, so that the member can act on it.
+    pub fn sync_and_read(disk: &dyn Disk, wal_dir: &Path) -> io::Result<Option<Marker>> {
+        if is_marked(disk, wal_dir)? {
+            // The process that wrote the marker may have ended before it had synced the file's name.
+            disk.sync_dir(&wal_dir.join(wal::REPAIR_MARKER))?;
+        }
+        Marker::read(disk, wal_dir)
+    }
+
     /// Reads the marker, if there is one. A damaged marker is an error of the kind [`ErrorKind::InvalidData`].
-    pub fn read(disk: &dyn Disk, config: &Config) -> io::Result<Option<Marker>> {
-        if !is_marked(disk, &config.wal_dir())? {
+    pub fn read(disk: &dyn Disk, wal_dir: &Path) -> io::Result<Option<Marker>> {
+        if !is_marked(disk, wal_dir)? {
             return Ok(None);
         }
-        let dir = config.repair_marker();
-        // The process that wrote the marker may have ended before it had synced the file's name.
-        disk.sync_dir(&dir)?;
         let mut bytes = vec![0; FILE_BYTES_MAX];
-        let len = disk.open(&dir.join(FILE), OpenMode::ReadOnly)?.read_at(&mut bytes, 0)?;
+        let len = disk.open(&Marker::path(wal_dir), OpenMode::ReadOnly)?.read_at(&mut bytes, 0)?;
         Marker::parse(&bytes[..len])
             .map(Some)
             .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "it is damaged"))
     }
 
     /// Removes the marker durably, if there is one.
-    pub fn remove(disk: &dyn Disk, config: &Config) -> io::Result<()> {
-        let dir = config.repair_marker();
+    pub fn remove(disk: &dyn Disk, wal_dir: &Path) -> io::Result<()> {
+        let dir = wal_dir.join(wal::REPAIR_MARKER);
         if disk.exists(&dir)? {
             disk.remove_dir_all(&dir)?;
         }
-        disk.sync_dir(&config.wal_dir())
+        disk.sync_dir(wal_dir)
     }
 
     fn to_json(&self) -> Value {
@@ -128,7 +131,8 @@ impl Marker {
         })
     }
 
-    fn parse(bytes: &[u8]) -> Option<Marker> {
+    /// Decodes the content of the marker's file. Returns `None` if it is damaged.
+    pub fn parse(bytes: &[u8]) -> Option<Marker> {
         let (line, checksum) = std::str::from_utf8(bytes).ok()?.split_once('\n')?;
         if u32::from_str_radix(checksum.trim_end(), 16).ok()? != crc32c::crc32c(line.as_bytes()) {
             return None;
@@ -168,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_marker_reads_back_and_a_changed_one_does_not() {
-        let (disk, config) = (MemDisk::new(), Config::single("a", "/data".into()));
+        let (disk, wal_dir) = (MemDisk::new(), Path::new("/data/member/wal"));
         let attributes = Attributes { name: "b".to_owned(), client_urls: vec!["http://b:2379".to_owned()] };
         let peer_urls = vec!["http://b:2380".to_owned()];
         let marker = Marker {
@@ -181,14 +185,14 @@ mod tests {
             commit: Index(3),
             step: Step::Moving(Answer { leader: 4, term: Term(5), index: Index(6) }),
         };
-        marker.save(&disk, &config).unwrap();
-        assert_eq!(Marker::read(&disk, &config).unwrap(), Some(marker));
+        marker.save(&disk, wal_dir).unwrap();
+        assert_eq!(Marker::read(&disk, wal_dir).unwrap(), Some(marker));
 
-        let path = config.repair_marker().join(FILE);
+        let path = Marker::path(wal_dir);
         let text = String::from_utf8(disk.read(&path).unwrap()).unwrap();
         disk.write(&path, text.replace(r#""index":6"#, r#""index":4"#).as_bytes()).unwrap();
-        assert_eq!(Marker::read(&disk, &config).unwrap_err().kind(), ErrorKind::InvalidData);
-        Marker::remove(&disk, &config).unwrap();
-        assert_eq!(Marker::read(&disk, &config).unwrap(), None);
+        assert_eq!(Marker::read(&disk, wal_dir).unwrap_err().kind(), ErrorKind::InvalidData);
+        Marker::remove(&disk, wal_dir).unwrap();
+        assert_eq!(Marker::read(&disk, wal_dir).unwrap(), None);
     }
 }
