@@ -95,7 +95,7 @@ impl World {
     }
 
     /// Makes a leader lose packets, stalls its log, or cuts its link to one member.
-    fn sicken_leader(&mut self) {
+    pub(super) fn sicken_leader(&mut self) {
         let leads = |at: &usize| self.server(*at).is_some_and(|server| server.is_leader());
         let Some(at) = self.running().into_iter().find(leads) else { return };
         let (Some(leader), Some(&other)) = (self.slots[at].id(), self.rng.choose(&self.ids())) else {

@@ -55,6 +55,9 @@ const JOIN_RETRY: Duration = Duration::from_millis(200);
 /// Turns that members take in one step.
 const TURNS: usize = 6;
 
+/// One run in this many begins with a sick leader and no other fault. Among many faults, hardly any lasts until a hand-over.
+const SEEDS_PER_SICK_LEADER: u64 = 5;
+
 /// The parameters of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
@@ -166,9 +169,15 @@ impl World {
         }
         self.grow_to(self.report.members).await?;
         self.interrupts_repairs = true;
+        // Inject no faults in the first tenth of the run, so that the cluster can form.
+        let formed = plan.steps / 10;
+        let has_sick_leader = plan.seed.is_multiple_of(SEEDS_PER_SICK_LEADER);
+        let calm = if has_sick_leader { 3 * formed } else { formed };
         for step in 0..plan.steps {
-            // Inject no faults in the first tenth of the run, so that the cluster can form.
-            self.injects_faults = step > plan.steps / 10;
+            if has_sick_leader && step == formed {
+                self.sicken_leader();
+            }
+            self.injects_faults = step > calm;
             self.step().await?;
         }
         self.injects_faults = false;
