@@ -21,6 +21,7 @@ pub const SCENARIOS: &[Scenario] = &[
     ("log-foreign-tail", |site| compare(site, Service::Right, log_foreign_tail)),
     ("torn-write-everywhere", |site| compare(site, Service::Right, torn_write_everywhere)),
     ("damage-while-alone", damage_while_alone),
+    ("damage-while-forced", damage_while_forced),
 ];
 
 const SECTOR: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
@@ -128,6 +129,30 @@ fn damage_while_alone(site: &Site) -> Outcome {
     member.serve()?;
     ensure!(service(&mut member, 40)? == Service::Right, "keys are missing after etcdutl recover");
     member.run("etcdctl snapshot save backup.db").map(drop)
+}
+
+/// A write meets damage in a member that still has `--force-new-cluster`. A restart in the same process would repeat
+/// that flag, and remove all members that have joined since.
+fn damage_while_forced(site: &Site) -> Outcome {
+    let [mut member] = cluster(site, &[])?;
+    fill(&member, 0..40)?;
+    member.run("etcdctl defrag")?;
+    member.terminate()?;
+    let file = Image::database(&member.data_dir)?;
+    let leaf = file.tree(file.root_of("key")?)[3];
+    member.flag("--force-new-cluster").serve()?;
+    file.overwrite(file.used_bytes(leaf).start + SECTOR_BYTES, &SECTOR)?;
+    // Each of these puts reads the key's value.
+    let keeps_value = |number| {
+        let body = format!(r#"{{"key":"{number:04}","ignore_value":true}}"#);
+        matches!(gateway::call(member.client_url, "put", &body), Ok(Some(_)))
+    };
+    ensure!(!(0..40).all(keeps_value), "no write has met the damage");
+    member.exits(&["the database file is damaged", "remove --force-new-cluster"])?;
+    ensure!(!member.log().contains("restarting in the same process"), "the forced start was repeated");
+    member.flag("--force-new-cluster=false").serve()?;
+    ensure!(service(&mut member, 40)? == Service::Right, "keys are missing after the next start");
+    Ok(())
 }
 
 /// Kelson stores the list of free pages when it stops. etcd never does, so it cannot lose that list.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use disk::{Disk, MemDisk, OpenMode};
-use proto::etcdserverpb::{PutRequest, RangeRequest};
+use proto::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 use wal::SegmentName;
@@ -85,6 +85,24 @@ impl Site {
         let (reply, done) = tokio::sync::oneshot::channel();
         self.stages.shared.files.to_backend.send(BackendInput::Defragment(reply)).unwrap();
         self.run_until(|_| !done.is_empty());
+    }
+
+    /// Compacts all history, and waits until its records are deleted or the compaction has paused.
+    fn compact(&mut self) -> Result<(), Error> {
+        let request = CompactionRequest { revision: self.server.view().revision().to_wire(), physical: true };
+        let server = self.server.clone();
+        let compact = self.runtime.spawn(async move { server.compact(request).await });
+        self.run_until(|_| compact.is_finished());
+        self.runtime.block_on(compact).unwrap()
+    }
+
+    /// Returns the revision of the last finished compaction, and the number of records in the database file.
+    fn compacted_file(&self) -> (Option<mvcc::Revision>, usize) {
+        let tx = self.stages.shared.files.open_database.load_full().unwrap().db.begin_read();
+        (
+            storage::compactions(&tx).unwrap().finished,
+            storage::pairs(&tx, storage::Bucket::Key).unwrap().len(),
+        )
     }
 
     /// Lets a tick pass, and runs the tasks, the stages and the workers.
@@ -270,6 +288,30 @@ fn a_pass_continues_in_the_defragmented_file() {
     site.run_until(|site| site.last_finished() > 0);
     site.scrub();
     assert_eq!(site.counts(), [2, 2, 0]);
+    site.restart().unwrap().assert_whole();
+}
+
+#[test]
+fn a_paused_compaction_resumes_once_the_page_is_good_and_includes_later_ones() {
+    let mut site = Site::filled(Config { compaction_batch_limit: 2, ..config() });
+    let (file, offset) = (site.disk.open(&db_path(), OpenMode::ReadWrite).unwrap(), site.middle_of(5));
+    (0..KEYS).for_each(|key| site.put(key));
+    file.write_at(&[0; 512], offset).unwrap();
+    assert_eq!(site.compact(), Err(Error::Damaged));
+    site.run_until(|site| matches!(site.health(), FileHealth::Damaged(_)));
+    site.put(0);
+    assert_eq!(site.compact(), Err(Error::Damaged));
+    let deleted = |site: &Site| site.server.metrics().mvcc.db_compaction_keys.get();
+    assert!((1..6).contains(&deleted(&site)), "{}", deleted(&site));
+
+    file.write_at(&value(5)[..512], offset).unwrap();
+    // A pass that began before the damage was confirmed does not clear it.
+    site.scrub();
+    site.scrub();
+    let finished = (Some(site.server.view().revision()), usize::from(KEYS));
+    site.run_until(|site| site.compacted_file() == finished);
+    assert_eq!(deleted(&site), u64::from(KEYS) + 1);
+    site.assert_whole();
     site.restart().unwrap().assert_whole();
 }
 

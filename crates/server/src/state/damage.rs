@@ -34,4 +34,16 @@ impl Local {
             is_new
         });
     }
+
+    /// Ends confirmed damage, because a snapshot has replaced the file. A suspicion is left to the scrubber.
+    pub fn forget_damage(&self) {
+        self.file_health.send_if_modified(|health| {
+            let was_damaged = matches!(health, FileHealth::Damaged(_));
+            if was_damaged {
+                tracing::info!("a snapshot has replaced the damaged database file");
+                *health = FileHealth::Sound;
+            }
+            was_damaged
+        });
+    }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use disk::{Disk, MemDisk};
 use etcdutl::restore::{Hash, Restore, restore};
 use raft::{EntryKind, MessageType};
-use server::{FailureKind, Stage, StopReason};
+use server::{ClusterState, FailureKind, JoinAs, Stage, StopReason};
 
 use super::repair::{Cause, Event, Step};
 use super::script::{A, B, STEP, Script, X};
@@ -37,6 +37,26 @@ impl Script {
 
     fn is_refilling(&self, at: usize) -> bool {
         self.0.is_repairing(at) && Step::of(&self.0.slots[at]) == Step::Refilling
+    }
+
+    /// Puts the key `old`, and then so much that later writes need no page of its value.
+    async fn put_old_value(&mut self) {
+        let put = Call::Put { key: "old".into(), value: vec![b'#'; 6_000].into(), lease: 0 };
+        assert!(matches!(self.call(A, put).await, Outcome::Written { .. }));
+        for number in 0..6 {
+            assert!(self.writes(A, vec![number; 6_000]).await);
+        }
+        self.wait(1).await;
+    }
+
+    fn damage_old_value(&self, at: usize) {
+        let (slot, path) = (&self.0.slots[at], damage::database(&self.0.slots[at].config));
+        let content = slot.disk.read(&path).unwrap();
+        for (number, _) in content.chunks(512).enumerate().filter(|(_, sector)| *sector == [b'#'; 512]) {
+            Damage::Overwrite { path: path.clone(), offset: number * 512, bytes: vec![0; 512] }
+                .apply(&slot.disk);
+        }
+        slot.process.as_ref().unwrap().expire_page_checks();
     }
 
     /// Heals everything. Checks that all members converge after this many `repairs`, and that no response was wrong.
@@ -151,22 +171,10 @@ async fn a_refilling_founder_does_not_elect_itself() {
 #[tokio::test(start_paused = true)]
 async fn a_silent_member_with_an_intact_log_votes_again_if_its_inquiry_fails() {
     let mut script = Script::of(3).await;
-    // Later writes need no page of the first value.
-    let put = Call::Put { key: "old".into(), value: vec![b'#'; 6_000].into(), lease: 0 };
-    assert!(matches!(script.call(A, put).await, Outcome::Written { .. }));
-    for number in 0..6 {
-        assert!(script.writes(A, vec![number; 6_000]).await);
-    }
-    script.wait(1).await;
+    script.put_old_value().await;
     script.0.wires.hold(|message| message.kind == MessageType::ReadIndex);
     for at in [B, X] {
-        let (slot, path) = (&script.0.slots[at], damage::database(&script.0.slots[at].config));
-        let content = slot.disk.read(&path).unwrap();
-        for (number, _) in content.chunks(512).enumerate().filter(|(_, sector)| *sector == [b'#'; 512]) {
-            Damage::Overwrite { path: path.clone(), offset: number * 512, bytes: vec![0; 512] }
-                .apply(&slot.disk);
-        }
-        slot.process.as_ref().unwrap().expire_page_checks();
+        script.damage_old_value(at);
         script.0.note_harm(at, Cause::Running(Target::Database, Kind::ZeroedSector));
         script.0.harmed.get_mut(&at).unwrap().start_at = Duration::MAX;
     }
@@ -344,4 +352,61 @@ async fn a_removal_does_not_count_on_the_vote_of_a_refilling_member() {
     let server = script.server(A);
     assert_eq!(script.run(server.member_remove(b)).await, Err(server::Error::Unhealthy));
     assert_eq!(script.run(server.member_remove(x)).await.unwrap().len(), 2);
+}
+
+/// X is emptied and waits with a marker. The operator removes it and adds it again, but leaves its directory alone.
+#[tokio::test(start_paused = true)]
+async fn a_member_that_was_added_again_does_not_start_with_the_id_in_its_marker() {
+    let mut script = Script::of(3).await;
+    let old_id = membership::MemberId(script.id(X));
+    script.0.slots[X].replace_disk(&script.0.wires, MemDisk::new());
+    script.0.start(X).unwrap();
+    script.stop(X);
+    assert_eq!(Step::of(&script.0.slots[X]), Step::Silent);
+
+    script.wait(6).await;
+    let (server, urls) = (script.server(A), [script.0.slots[X].url.clone()]);
+    script.run(server.member_remove(old_id)).await.unwrap();
+    let (added, _) = script.run(server.member_add(&urls, JoinAs::Voter)).await.unwrap();
+    script.wait(1).await;
+    script.0.slots[X].config.initial_cluster_state = ClusterState::Existing;
+    script.0.start(X).unwrap();
+    // The peers would answer the old id with "removed", which ends the process.
+    assert_eq!((script.server(X).member_id(), Step::of(&script.0.slots[X])), (added.id, Step::Unmarked));
+    assert!(script.writes(A, "with the new member").await);
+    script.until(|script| script.server(X).view().key_count() == 1).await;
+}
+
+/// X has fallen behind. Its scrubber is in the middle of the file, at a bad page, when the leader's snapshot arrives.
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_that_is_installed_during_a_scrub_ends_the_damage() {
+    let mut script = Script::of(3).await;
+    script.stop(X);
+    script.0.slots[X].config.auto_repair = false;
+    script.0.start(X).unwrap();
+    script.put_old_value().await;
+    script.connect(&[&[A, B]]);
+    for number in 0..160 {
+        assert!(script.writes(A, format!("{number}")).await);
+    }
+    script.damage_old_value(X);
+    let server = script.server(X);
+    let scrub = &server.metrics().scrub;
+    let is_damaged = || server.current_conditions().iter().any(|it| it.message == "damaged database file");
+    script.until(|_| scrub.bad_pages.get() == 1).await;
+    let last_finished = scrub.last_finished.get();
+    assert!(is_damaged());
+
+    script.0.wires.heal();
+    for _ in 0..100 {
+        script.0.clock.advance(STEP);
+        tokio::time::advance(STEP).await;
+        script.step_without_workers().await;
+    }
+    assert_eq!(server.view().revision(), script.server(A).view().revision());
+    assert_eq!((is_damaged(), scrub.last_finished.get()), (false, last_finished));
+    script.until(|_| scrub.last_finished.get() > last_finished).await;
+    assert_eq!((is_damaged(), scrub.bad_pages.get()), (false, 1));
+    let read = script.call(X, Call::Get { key: "old".into(), linearizable: true }).await;
+    assert!(matches!(read, Outcome::Got { found: Some((_, value)), .. } if value == vec![b'#'; 6_000]));
 }

@@ -27,6 +27,11 @@ impl Script {
     /// Runs the tasks, delivers the messages that are due, and gives each stage a turn.
     pub async fn step(&mut self) {
         self.0.advance_time(self.1).await;
+        self.step_without_workers().await;
+    }
+
+    /// Works like [`Script::step`], but lets no time pass, and gives the background workers no turn.
+    pub async fn step_without_workers(&mut self) {
         self.0.let_tasks_run().await;
         if !self.0.harmed.is_empty() {
             self.0.supervise_members().unwrap();

@@ -65,6 +65,7 @@ impl BackendStage {
         match self.replace_file(index) {
             Ok(db) => {
                 self.switch_to(db);
+                self.local.forget_damage();
                 self.note_sizes();
                 self.read_installed(done);
             }
