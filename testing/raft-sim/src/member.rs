@@ -252,7 +252,9 @@ impl Member {
                 running.note_durable(durable.index());
             }
             running.node.persisted(ack);
-            if let Some(lost) = before.iter().find(|id| running.node.entry_term(id.index) != Some(id.term)) {
+            // An entry that was applied ahead of its receipt may be compacted.
+            let mut kept = before.iter().filter(|id| id.index >= running.node.first_index());
+            if let Some(lost) = kept.find(|id| running.node.entry_term(id.index) != Some(id.term)) {
                 let what =
                     format!("a superseded write replaced entry {lost} in the log of member {}", self.id);
                 return Err(Violation { property: "stable log", what });
