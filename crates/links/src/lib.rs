@@ -27,7 +27,7 @@ pub use report::{Packets, Report};
 use successor::{Attempts, Leadership};
 pub use successor::{HandOver, Peer, Reason};
 
-/// A peer counts as recently heard for this many election timeouts. Followers have given up on a silent leader by then.
+/// An announcement counts for this many election timeouts. Followers have given up on a silent leader by then.
 const RECENT_TIMEOUTS: u32 = 5;
 
 /// What a member says about itself in its report.
@@ -100,8 +100,8 @@ impl Links {
         self.links.get(&leader).is_some_and(|link| link.term_sought() == term && is_recent(link))
     }
 
-    /// Returns whether `peer` has recently received this member's reports.
-    pub fn has_answered(&self, now: Duration, peer: NodeId) -> bool {
-        self.links.get(&peer).is_some_and(|link| link.silent_for(now) <= self.timeout * RECENT_TIMEOUTS)
+    /// Returns whether a report of `peer` has arrived after `time`.
+    pub fn is_heard_after(&self, peer: NodeId, time: Duration) -> bool {
+        self.links.get(&peer).is_some_and(|link| link.heard > time)
     }
 }

@@ -37,6 +37,9 @@ pub struct Link {
     sound_since: Option<Duration>,
     /// The share of packets that were last sent again, while the link is lossy. TCP sends almost nothing at times then.
     pub lossy_percent: Option<u64>,
+    /// When the link was last sound, and when it last sent a packet again or was down.
+    last_sound: Duration,
+    last_loss: Duration,
     /// When the link first stopped being sound since it was last settled.
     pub troubled_since: Option<Duration>,
 }
@@ -52,6 +55,8 @@ impl Link {
             incoming: Packets::default(),
             sound_since: None,
             lossy_percent: None,
+            last_sound: Duration::ZERO,
+            last_loss: Duration::ZERO,
             troubled_since: None,
         }
     }
@@ -60,12 +65,15 @@ impl Link {
         let window = self.timeout * WINDOW_TIMEOUTS;
         self.outgoing.retain(|(at, _)| now - *at < window);
         self.outgoing.push_back((now, packets));
+        if packets.resent > 0 || !self.is_up(now) {
+            self.last_loss = now;
+        }
         let directions = [self.outgoing(), self.incoming];
         let lossy =
             directions.iter().filter(|it| it.resent >= LOSSY_PACKETS_MIN).map(|it| it.resent_percent()).max();
         self.lossy_percent = lossy.filter(|percent| *percent >= LOSSY_PERCENT_MIN).or(self.lossy_percent);
         if self.is_up(now) && directions.iter().all(|it| it.resent_percent() <= SOUND_PERCENT_MAX) {
-            self.lossy_percent = None;
+            (self.lossy_percent, self.last_sound) = (None, now);
             if now - *self.sound_since.get_or_insert(now) >= self.timeout * SETTLED_TIMEOUTS {
                 self.troubled_since = None;
             }
@@ -76,6 +84,9 @@ impl Link {
 
     pub fn receive(&mut self, now: Duration, me: NodeId, report: Report) {
         if let Some(view) = report.view_of(me) {
+            if view.packets.resent > self.incoming.resent {
+                self.last_loss = now;
+            }
             self.incoming = view.packets;
             // An echo from the future belongs to this member's previous process.
             let echo = view.echo_millis.map(Duration::from_millis).filter(|echo| *echo <= now);
@@ -119,6 +130,17 @@ impl Link {
             (None, Some(_)) => Duration::ZERO,
             (None, None) => Duration::MAX,
         }
+    }
+
+    /// Returns the time from the first to the last loss of a lossy link, and otherwise zero. A short interruption stays
+    /// in the counts for longer than it lasted.
+    pub fn lossy_for(&self) -> Duration {
+        self.lossy_percent.map_or(Duration::ZERO, |_| self.last_loss.saturating_sub(self.last_sound))
+    }
+
+    /// Returns whether the peer has reported that it could lead, and so that it votes and syncs.
+    pub fn is_peer_fit(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.can_lead)
     }
 
     /// Returns the peer's view of its link to `id`.

@@ -126,7 +126,7 @@ impl Survey<'_> {
         let mut reached = self.all().filter(|(peer, own)| peer.answers || own.is_up(self.now));
         candidate.is_replicating
             && self.now - link.heard <= self.links.timeout * REPORT_TIMEOUTS
-            && link.report.as_ref().is_some_and(|report| report.can_lead)
+            && link.is_peer_fit()
             && reached.all(|(peer, own)| peer.id == candidate.id || self.holds(link, peer.id, own))
     }
 
@@ -159,11 +159,17 @@ impl Survey<'_> {
         link.peers_view_of(self.links.me)
             .filter(|view| Duration::from_millis(view.troubled_millis) >= self.trouble_min())?;
         let percent = self.voters().filter_map(|(_, own)| own.lossy_percent).max()?;
-        let usable = self.voters().filter(|(peer, own)| peer.answers && own.lossy_percent.is_none());
-        let held =
-            self.voters().filter(|(peer, own)| peer.id != candidate.id && self.holds(link, peer.id, own));
+        let usable = self.voters().filter(|(peer, own)| !self.is_unusable(peer, own));
+        let held = self.voters().filter(|(peer, own)| {
+            peer.id != candidate.id && own.is_peer_fit() && self.holds(link, peer.id, own)
+        });
         let gains = !self.is_quorum(usable.count()) && self.is_quorum(held.count());
         (gains && !self.has_inherited_loss()).then_some(Reason::PacketLoss { percent })
+    }
+
+    fn is_unusable(&self, peer: &Peer, own: &Link) -> bool {
+        own.lossy_for() >= self.trouble_min()
+            || (!peer.answers && own.troubled_for(self.now) >= self.trouble_min())
     }
 
     /// Returns whether the loss has followed the leadership to this member, as when the leader's traffic exceeds a

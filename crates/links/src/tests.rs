@@ -167,6 +167,23 @@ fn a_leader_that_loses_packets_hands_over_once() {
 }
 
 #[test]
+fn a_short_interruption_causes_no_hand_over() {
+    for ticks in 1..=7 {
+        let mut cluster = Cluster::of(3);
+        for _ in 0..ticks {
+            assert_eq!(cluster.tick(|from, to, _| CUT * touching(1, from, to)), None);
+        }
+        assert_eq!(cluster.run(10, |_, _, _| 0), [], "{ticks} ticks");
+    }
+}
+
+#[test]
+fn a_leader_that_loses_packets_stays_if_every_quorum_needs_it() {
+    let mut cluster = Cluster { unfit: vec![3], ..Cluster::of(3) };
+    assert_eq!(cluster.run(60, |from, to, _| 20 * touching(1, from, to)), []);
+}
+
+#[test]
 fn a_second_fault_causes_a_second_hand_over() {
     let mut cluster = Cluster::of(3);
     assert_eq!(only_one(&cluster.run(10, |from, to, _| 20 * touching(1, from, to)), 4_000).to, 2);

@@ -179,6 +179,8 @@ impl<S: Storage> RawNode<S> {
 
     /// Steps down at once, and asks `successor` to campaign. Unlike a transfer, this ends the leadership even if no message
     /// gets through: the followers then elect a leader after their timeout. Uncommitted entries may be lost.
+    ///
+    /// Without [`crate::Config::prompt_elections`], this is an ordinary transfer.
     pub fn resign(&mut self, successor: NodeId) {
         self.raft.resign(successor);
     }

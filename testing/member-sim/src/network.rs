@@ -41,6 +41,8 @@ pub struct State {
     packets: BTreeMap<(MemberId, MemberId), Packets>,
     /// The members that neither send nor read notes, as if they ran etcd.
     pub as_etcd: BTreeSet<MemberId>,
+    /// The connections for notes that are closed although raft's messages pass, as (from, to).
+    pub closed: BTreeSet<(MemberId, MemberId)>,
     /// The term whose notes with proposals a scripted test keeps in flight.
     pub held_term: Option<Term>,
     in_flight: Vec<InFlight>,
@@ -92,6 +94,7 @@ impl Wires {
             lossy: BTreeSet::new(),
             packets: BTreeMap::new(),
             as_etcd: BTreeSet::new(),
+            closed: BTreeSet::new(),
             held_term: None,
             in_flight: Vec::new(),
             loss: 0,
@@ -342,14 +345,16 @@ impl Link for WireEnd {
     fn send_note(&self, to: MemberId, note: Note) {
         let Some(from) = self.own_id() else { return };
         let mut state = self.wires.state.lock();
-        if !state.as_etcd.contains(&from) {
+        if !state.as_etcd.contains(&from) && !state.closed.contains(&(from, to)) {
             state.enqueue(from, &Payload::Note(note), to);
         }
     }
 
     /// A cut link drops packets silently, so its connection stays open.
     fn carries_notes(&self, to: MemberId) -> bool {
-        self.wires.state.lock().members.servers.contains_key(&to)
+        let Some(from) = self.own_id() else { return false };
+        let state = self.wires.state.lock();
+        state.members.servers.contains_key(&to) && !state.closed.contains(&(from, to))
     }
 
     fn take_packets(&self, to: MemberId) -> Packets {

@@ -1,7 +1,7 @@
 //! The lines that wait for one log output, and the thread that writes them.
 //!
 //! An output can block for any time: a full pipe, a stuck journald, a hung disk. Only its own thread then waits.
-//! While the output works, a caller waits until its line is written, so even SIGKILL loses no line.
+//! A caller waits up to [`WRITE_WAIT`] for its line to be written, so on a fast output even SIGKILL loses no line.
 
 use std::collections::VecDeque;
 use std::io;

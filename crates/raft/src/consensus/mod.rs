@@ -66,6 +66,8 @@ pub(crate) struct Raft<S> {
     /// Rate limiter for hints that the leader has exited. Each accepted hint adds an election timeout, and
     /// each tick subtracts one.
     hint_debt_ticks: u32,
+    /// Ticks for which a leader that has stepped down leaves the campaigning to others.
+    deposed_ticks: u32,
     config: Config,
     timeouts: Box<dyn ElectionTimeouts>,
 }
@@ -107,6 +109,7 @@ impl<S: Storage> Raft<S> {
             election_timeout: config.election_ticks,
             succession: Succession::default(),
             hint_debt_ticks: 0,
+            deposed_ticks: 0,
             config,
             timeouts,
         };

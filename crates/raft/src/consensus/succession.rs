@@ -73,9 +73,13 @@ impl<S: Storage> Raft<S> {
         if self.role != Role::Leader || successor == self.id {
             return;
         }
+        // Without the rules of this module, the election that follows could take long and return this member.
+        if !self.config.prompt_elections {
+            return self.transfer_leader(successor);
+        }
         self.enqueue(Message::new(MessageType::TimeoutNow, successor));
         self.become_follower(self.term, None);
-        self.succession.attempt_in = Some(RESIGNED_TIMEOUTS * self.config.election_ticks);
+        self.deposed_ticks = RESIGNED_TIMEOUTS * self.config.election_ticks;
     }
 
     /// Campaigns at the next tick in place of a resigned leader's successor, whose log is too short for this voter.
@@ -85,11 +89,12 @@ impl<S: Storage> Raft<S> {
 
     /// Lets the followers campaign first, after this member has stepped down for lack of a quorum. It may be the sick one.
     pub(super) fn campaign_last(&mut self) {
-        self.succession.attempt_in = Some(self.config.election_ticks + self.config.election_ticks / 2);
+        self.deposed_ticks = self.config.election_ticks + self.config.election_ticks / 2;
     }
 
     pub(super) fn tick_succession(&mut self) {
         self.hint_debt_ticks = self.hint_debt_ticks.saturating_sub(1);
+        self.deposed_ticks = if self.leader.is_some() { 0 } else { self.deposed_ticks.saturating_sub(1) };
         if !self.is_in_lease() {
             self.answer_early_pre_votes();
         }
@@ -110,7 +115,7 @@ impl<S: Storage> Raft<S> {
     fn attempt(&mut self) {
         self.succession.attempt_in = Some(self.retry_ticks());
         self.succession.has_yielded = false;
-        if self.is_promotable() {
+        if self.is_promotable() && self.deposed_ticks == 0 {
             self.campaign();
         }
     }

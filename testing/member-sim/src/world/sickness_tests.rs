@@ -141,6 +141,16 @@ async fn a_write_to_a_leader_of_etcd_is_not_repeated() {
     script.heal_and_check().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_the_leader_cannot_connect_to_still_forwards_writes() {
+    let mut script = cluster().await;
+    let since = script.0.clock.elapsed();
+    script.0.wires.state.lock().closed.insert((script.server(B).member_id(), script.server(A).member_id()));
+    assert!(script.writes(B, "posted").await);
+    assert!(script.0.clock.elapsed() - since < Duration::from_millis(500));
+    script.heal_and_check().await;
+}
+
 /// B's write is committed, but B learns of it only through a snapshot. Then the term ends.
 #[tokio::test(start_paused = true)]
 async fn a_write_is_not_repeated_after_a_snapshot() {

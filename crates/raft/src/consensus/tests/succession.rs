@@ -371,3 +371,17 @@ fn a_voter_with_a_longer_log_replaces_a_resigned_leaders_successor() {
     (1..=3).for_each(|id| cluster.tick(id, 1));
     assert_eq!(cluster.role(2), Role::Leader);
 }
+
+#[test]
+fn a_resigned_leader_does_not_campaign_after_granting_a_pre_vote() {
+    let mut cluster = Cluster::with(3, |config| config.prompt_elections = true);
+    cluster.elect(1);
+    cluster.cut = vec![1];
+    cluster.node(1).resign(3);
+    let request = Message { index: Index(1), log_term: Term(1), ..message(MessageType::PreVote, 2, 1, 2) };
+    cluster.node(1).step(request).unwrap();
+    cluster.tick(1, 29);
+    assert_eq!(cluster.role(1), Role::Follower);
+    cluster.tick(1, 4);
+    assert_eq!(cluster.role(1), Role::PreCandidate);
+}

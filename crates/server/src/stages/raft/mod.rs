@@ -78,6 +78,8 @@ pub struct RaftStage {
     links: Links,
     /// The last term in which this process was a candidate.
     term_sought: Term,
+    /// Since when there has been no connection for notes to the leader, as far as proposals have noticed.
+    unconnected_since: Option<Duration>,
     /// The notes to send at the end of this turn.
     notes: Vec<(MemberId, Note)>,
     /// The last acknowledgement sent to the leader, and its time.
@@ -155,6 +157,7 @@ impl RaftStage {
             unsynced: Unsynced::default(),
             links: Links::new(shared.local.member_id.0, shared.local.config.election_timeout),
             term_sought: Term::ZERO,
+            unconnected_since: None,
             notes: Vec::new(),
             acknowledged: None,
             late_commit: None,

@@ -47,8 +47,10 @@ impl RaftStage {
         let has_announced =
             matches!(proposal, Proposal::Request(_)) && self.links.has_announced(now, leader.0, term);
         let takes_notes = has_announced && self.local.network.carries_notes(leader);
-        if has_announced && !takes_notes && self.links.has_answered(now, leader.0) {
-            // The connection has just ended, probably together with the leader's process.
+        self.unconnected_since =
+            (has_announced && !takes_notes).then(|| self.unconnected_since.unwrap_or(now));
+        // The connection may have ended with the leader's process. Wait for a new leader, or a sign of life.
+        if self.unconnected_since.is_some_and(|since| !self.links.is_heard_after(leader.0, since)) {
             return self.park(id, proposal);
         }
         let request = match &proposal {

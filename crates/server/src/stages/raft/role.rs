@@ -53,6 +53,7 @@ impl RaftStage {
             }
             (None, None) => {}
         }
+        self.unconnected_since = None;
         self.consensus.note_leader(leader);
         if leader.is_some() {
             self.trusted = None;
