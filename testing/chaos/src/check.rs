@@ -6,7 +6,7 @@ use support::failure::{Outcome, fail};
 
 use crate::evidence::Evidence;
 use crate::finding::Finding;
-use crate::history::{self, Notice, Record};
+use crate::history::{self, Notice, Record, Wait};
 use crate::lease_bound::Promise;
 use crate::linearizable::{self, Replay};
 use crate::operation::Operation;
@@ -25,6 +25,10 @@ pub struct Checked {
     pub unknown: usize,
     pub events: usize,
     pub resumptions: usize,
+    /// Progress notifications, requested or not.
+    pub notifications: usize,
+    /// For each read from a cache, what it waited for.
+    pub cache_reads: Vec<Wait>,
     pub hashes: usize,
     pub tries: u64,
     pub early_leases: usize,
@@ -34,9 +38,10 @@ impl Checked {
     /// Returns the number of findings. Fails if there is none but a checker had nothing to check.
     pub fn verdict(&self) -> Outcome<usize> {
         let Checked { answered, events, hashes, .. } = *self;
-        if self.findings.is_empty() && [answered, events, hashes].contains(&0) {
+        let reads = self.cache_reads.len();
+        if self.findings.is_empty() && [answered, events, reads, hashes].contains(&0) {
             return fail(format!(
-                "too little was checked: {answered} answers, {events} events, {hashes} hashes"
+                "too little was checked: {answered} answers, {events} events, {reads} reads from caches, {hashes} hashes"
             ));
         }
         Ok(self.findings.len())
@@ -62,6 +67,12 @@ pub fn all(records: &[Record], promise: Promise) -> Checked {
         Notice::Events { events, .. } => events.len(),
         _ => 0,
     });
+    let cache_reads = notices().filter_map(|notice| match notice {
+        Notice::Served { wait, .. } => Some(*wait),
+        _ => None,
+    });
+    let is_notification =
+        |notice: &&Notice| matches!(notice, Notice::Progress { .. } | Notice::OwnProgress { .. });
     Checked {
         findings,
         go_findings,
@@ -72,6 +83,8 @@ pub fn all(records: &[Record], promise: Promise) -> Checked {
         operations,
         events: events.sum(),
         resumptions: notices().filter(|notice| matches!(notice, Notice::Broken { .. })).count(),
+        notifications: notices().filter(is_notification).count(),
+        cache_reads: cache_reads.collect(),
         hashes: hash_check::compared(records),
         tries: verdict.tries,
         early_leases: verdict.early_leases,

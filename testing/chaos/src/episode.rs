@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::cache::Endpoints;
 use crate::cluster::{Cluster, Program, Setup};
 use crate::convergence;
 use crate::damage::{self, Damager};
@@ -325,7 +326,7 @@ async fn join(tasks: &mut JoinSet<Outcome>, what: &str) -> Outcome {
     }
 }
 
-/// Returns one watch of the whole keyspace per member, plus some narrower ones.
+/// Returns one watch of the whole keyspace per member, some narrower ones, and those that fill caches.
 fn watch_specs(members: usize) -> Vec<WatchSpec> {
     let everything = (0..members).map(|index| WatchSpec {
         span: Span::everything(),
@@ -333,6 +334,7 @@ fn watch_specs(members: usize) -> Vec<WatchSpec> {
         prev_kv: index % 2 == 0,
         deletes: true,
         asks: index % 3 != 2,
+        cache: None,
     });
     let part = |span, start_revision, deletes| WatchSpec {
         span,
@@ -340,12 +342,22 @@ fn watch_specs(members: usize) -> Vec<WatchSpec> {
         prev_kv: true,
         deletes,
         asks: true,
+        cache: None,
+    };
+    let cache = |prefix, endpoints| WatchSpec {
+        asks: false,
+        cache: Some(endpoints),
+        ..part(Span::prefix(prefix), 1, true)
     };
     let parts = [
         part(Span { key: "k/2".to_owned(), end: "k/5".to_owned() }, 1, true),
         part(Span::one("k/1"), 0, true),
         part(Span::prefix("k/"), 0, false),
         part(Span::one(ANCHOR), 0, true),
+        // Nearly every revision has an event for the first cache. The others mostly need a notification.
+        cache("k/", Endpoints::One),
+        cache("k/1", Endpoints::One),
+        cache("k/2", Endpoints::Two),
     ];
     everything.chain(parts).collect()
 }

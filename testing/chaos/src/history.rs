@@ -70,9 +70,19 @@ pub enum Notice {
         revision: Revision,
         events: Vec<Event>,
     },
-    /// Everything up to here was delivered.
+    /// A requested notification, for the whole stream: everything up to here was delivered.
     Progress {
         revision: Revision,
+    },
+    /// The same, unasked and with the watcher's own id.
+    OwnProgress {
+        revision: Revision,
+    },
+    /// A read that began at `called` was served from the watcher's cache, whose last event had revision `newest`.
+    Served {
+        called: Micros,
+        newest: Revision,
+        wait: Wait,
     },
     Compacted {
         compact_revision: Revision,
@@ -87,6 +97,15 @@ pub enum Notice {
     Finished {
         revision: Revision,
     },
+}
+
+/// What brought a cache to the revision of a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Wait {
+    Event,
+    /// A notification, before the read had requested one.
+    Unasked,
+    Requested,
 }
 
 /// A member's process was started.

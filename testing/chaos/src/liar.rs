@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::operation::{Answer, Call, Event, Outcome};
+use crate::operation::{Answer, Call, Event, Outcome, Revision};
 
 /// The kind of falsification. A run has at most one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -15,6 +15,12 @@ pub enum Lie {
     DropEvent,
     /// One watch event is duplicated.
     RepeatEvent,
+    /// Unasked progress notifications claim one revision too much.
+    EarlyProgress,
+    /// Unasked progress notifications claim ten revisions too few.
+    LateProgress,
+    /// Caches serve reads without waiting for the store's revision.
+    StaleCache,
 }
 
 /// Sequence number of the put or watch response that is falsified.
@@ -59,6 +65,20 @@ impl Liar {
             *revision += 1;
             *answer = Answer::Put { prev: None };
         }
+    }
+
+    /// Returns the revision to record for a notification with the watcher's own id.
+    pub fn falsify_progress(&self, revision: Revision) -> Revision {
+        match self.lie {
+            Some(Lie::EarlyProgress) => revision + 1,
+            Some(Lie::LateProgress) => revision - 10,
+            _ => revision,
+        }
+    }
+
+    /// Returns the revision that a cache takes its watch to have reached.
+    pub fn falsify_reached(&self, revision: Revision) -> Revision {
+        if self.lie == Some(Lie::StaleCache) { Revision::MAX } else { revision }
     }
 
     /// Falsifies the events of a response.

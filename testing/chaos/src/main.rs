@@ -4,6 +4,7 @@
 
 mod addresses;
 mod availability;
+mod cache;
 mod caller;
 mod check;
 mod cluster;

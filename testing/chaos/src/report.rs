@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use crate::check::{Checked, answers_by_kind};
 use crate::finding::Finding;
+use crate::history::Wait;
 use crate::linearizable::Writer;
 use crate::operation::{Event, Operation, Outcome, Revision};
 
@@ -33,6 +34,14 @@ pub fn text(checked: &Checked) -> String {
         checked.resumptions,
         checked.hashes,
         kinds.join(", "),
+    );
+    let [by_event, unasked, requested] = [Wait::Event, Wait::Unasked, Wait::Requested]
+        .map(|kind| checked.cache_reads.iter().filter(|wait| **wait == kind).count());
+    let _fine = writeln!(
+        text,
+        "  {} progress notifications; reads from caches: {by_event} after an event, {unasked} after an unasked \
+         notification, {requested} after a requested one",
+        checked.notifications
     );
     if checked.early_leases > 0 {
         let count = checked.early_leases;

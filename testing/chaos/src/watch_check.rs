@@ -1,5 +1,7 @@
-//! Checks that each watcher received every event exactly once, in order and with the right content.
+//! Checks that each watcher received every event exactly once, in order and with the right content, that its
+//! progress notifications were true, and that its cache served no stale read.
 
+use crate::evidence::{Evidence, Sightings};
 use crate::finding::Finding;
 use crate::history::{Notice, WatchRecord};
 use crate::linearizable::Replay;
@@ -14,7 +16,9 @@ pub fn check(records: &[WatchRecord], replay: &Replay, operations: &[Operation])
     let mut watch = Watch {
         replay,
         operations,
+        sightings: Sightings::of(operations, &Evidence::default()),
         span: Span::everything(),
+        start: 0,
         prev_kv: false,
         deletes: true,
         next: 0,
@@ -33,7 +37,11 @@ pub fn check(records: &[WatchRecord], replay: &Replay, operations: &[Operation])
 struct Watch<'a> {
     replay: &'a Replay,
     operations: &'a [Operation],
+    /// The revisions in the responses to clients.
+    sightings: Sightings,
     span: Span,
+    /// The start revision of the current stream's watch.
+    start: Revision,
     prev_kv: bool,
     /// Whether the watch includes delete events.
     deletes: bool,
@@ -51,13 +59,15 @@ impl Watch<'_> {
                 let goes_on = self.next == 0 || *start_revision == self.next;
                 assert!(goes_on, "watcher {} resumed at the wrong revision: invalid history", record.watcher);
                 (self.span, self.prev_kv, self.deletes) = (span.clone(), *prev_kv, *deletes);
-                self.next = *start_revision;
+                (self.start, self.next) = (*start_revision, *start_revision);
             }
             // A watch without a start revision begins after the current revision.
             Notice::Created { revision } if self.next == 0 => self.next = revision + 1,
             Notice::Created { .. } | Notice::Canceled { .. } | Notice::Broken { .. } => {}
             Notice::Events { revision, events } => self.events(record, *revision, events),
             Notice::Progress { revision } => self.progress(record, *revision),
+            Notice::OwnProgress { revision } => self.own_progress(record, *revision),
+            Notice::Served { called, newest, .. } => self.served(record, *called, *newest),
             Notice::Compacted { compact_revision } => self.compacted(record, *compact_revision),
             Notice::Finished { revision } => {
                 self.check_none_missed(record, *revision);
@@ -151,6 +161,28 @@ impl Watch<'_> {
         }
         self.check_none_missed(record, revision);
         self.next = self.next.max(revision + 1);
+    }
+
+    /// Also checks that the notification does not go back. Older releases of Kelson break that rule for requested ones.
+    fn own_progress(&mut self, record: &WatchRecord, revision: Revision) {
+        let least = self.start.max(self.next - 1);
+        if revision < least {
+            self.report(record, revision, format!("a progress notification went back from revision {least}"));
+        }
+        self.progress(record, revision);
+    }
+
+    /// Checks that a cache had every event up to the highest revision that any client had seen before the read.
+    fn served(&mut self, record: &WatchRecord, called: Micros, newest: Revision) {
+        let seen = self.sightings.before(called);
+        let later = self.replay.revisions.range(newest + 1..).take_while(|(revision, _)| **revision <= seen);
+        if let Some(lacking) = later.flat_map(|(_, (_, events))| events).find(|event| self.watches(event)) {
+            self.report(
+                record,
+                lacking.kv.mod_revision,
+                format!("its cache served a stale read without {lacking:?}"),
+            );
+        }
     }
 
     fn compacted(&mut self, record: &WatchRecord, compact_revision: Revision) {

@@ -1,7 +1,7 @@
 //! Tests the watch checker on valid histories with one falsified watcher.
 
 use super::*;
-use crate::evidence::Evidence;
+use crate::history::Wait;
 use crate::lease_bound::Promise;
 use crate::linearizable;
 use crate::synthetic::{LARGE, Synthetic};
@@ -129,6 +129,45 @@ fn progress_above_a_later_event_is_found() {
         *revision += 1;
         assert!(case.only_finding(seed).contains("it missed"), "seed {seed}");
     }
+}
+
+#[test]
+fn an_unasked_notification_must_be_neither_early_nor_late() {
+    for (shift, finding) in [(0, None), (1, Some("it missed")), (-1, Some("went back"))] {
+        let mut case = case(2);
+        let record = case.records.iter_mut().find(|record| matches!(record.notice, Notice::Progress { .. }));
+        let notice = &mut record.unwrap().notice;
+        let Notice::Progress { revision } = *notice else { panic!() };
+        *notice = Notice::OwnProgress { revision: revision + shift };
+        match finding {
+            Some(finding) => assert!(case.only_finding(2).contains(finding), "{finding}"),
+            None => assert_eq!(case.findings(), []),
+        }
+    }
+}
+
+#[test]
+fn a_notification_below_the_start_is_found() {
+    let mut case = case(2);
+    let Notice::Opened { start_revision, .. } = &mut case.records[0].notice else { panic!() };
+    *start_revision = 5;
+    case.records[1].notice = Notice::OwnProgress { revision: 4 };
+    assert!(case.only_finding(2).contains("went back from revision 5"));
+}
+
+#[test]
+fn a_stale_read_from_a_cache_is_found() {
+    let mut case = case(2);
+    let called = case.operations[case.operations.len() / 2].finished;
+    let seen = Sightings::of(&case.operations, &Evidence::default()).before(called);
+    let mut findings = |newest| {
+        case.records.truncate(1);
+        let notice = Notice::Served { called, newest, wait: Wait::Unasked };
+        case.records.push(WatchRecord { watcher: 2, member: 0, at: called + 1, notice });
+        case.findings()
+    };
+    assert_eq!(findings(seen), []);
+    assert!(findings(seen - 1)[0].what.contains("stale read"));
 }
 
 #[test]

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tonic::Streaming;
 
+use crate::cache::{CacheReads, Endpoints, Step};
 use crate::cluster::Cluster;
 use crate::history::{Notice, Record, WatchRecord};
 use crate::liar::Liar;
@@ -33,6 +34,8 @@ pub struct WatchSpec {
     pub deletes: bool,
     /// Whether the watcher sends progress requests, in addition to receiving periodic notices.
     pub asks: bool,
+    /// Set if the watcher fills a cache that serves reads. Its span must then be a prefix.
+    pub cache: Option<Endpoints>,
 }
 
 pub struct Watcher {
@@ -41,6 +44,8 @@ pub struct Watcher {
     spec: WatchSpec,
     /// The next revision that the watcher expects.
     next: Revision,
+    /// The revision of the last event, or the last one that a compaction took from the watcher.
+    newest: Revision,
     cluster: Arc<Cluster>,
     liar: Arc<Liar>,
     rng: Rng,
@@ -52,6 +57,7 @@ enum Wakeup {
     Response(Option<WatchResponse>),
     Broken(String),
     RequestProgress,
+    CacheStep(Step),
     TimeToLeave,
     /// The run's final revision has been set.
     Goal,
@@ -69,7 +75,7 @@ impl Watcher {
     ) -> Watcher {
         let (cluster, liar) = (Arc::clone(cluster), Arc::clone(liar));
         let rng = Rng::new(seed ^ (u64::from(id) << 40));
-        Watcher { id, member, next: spec.start_revision, spec, cluster, liar, rng, goal }
+        Watcher { id, member, next: spec.start_revision, newest: 0, spec, cluster, liar, rng, goal }
     }
 
     /// Watches until it reaches the final revision, or until `limit` after that revision is set.
@@ -94,8 +100,9 @@ impl Watcher {
     async fn watch(&mut self) -> Outcome {
         while !self.is_done() {
             let client = self.cluster.client(self.member)?;
+            let reads = self.cache_reads(&client)?;
             let why = match tokio::time::timeout(OPEN_LIMIT, self.open(&client)).await {
-                Ok(Ok((requests, responses))) => self.listen(requests, responses).await,
+                Ok(Ok((requests, responses))) => self.listen(requests, responses, reads).await,
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => "not opened in time".to_owned(),
             };
@@ -110,6 +117,15 @@ impl Watcher {
             }
         }
         Ok(())
+    }
+
+    fn cache_reads(&mut self, client: &Client) -> Outcome<Option<CacheReads>> {
+        let Some(endpoints) = self.spec.cache else { return Ok(None) };
+        let mut clients = vec![client.clone()];
+        if endpoints == Endpoints::Two {
+            clients.push(self.cluster.client(self.rng.pick(&self.cluster.members()))?);
+        }
+        Ok(Some(CacheReads::new(clients, &self.spec.span.key, Rng::new(self.rng.draw()))))
     }
 
     fn is_done(&self) -> bool {
@@ -152,6 +168,7 @@ impl Watcher {
         &mut self,
         requests: mpsc::Sender<WatchRequest>,
         mut responses: Streaming<WatchResponse>,
+        mut reads: Option<CacheReads>,
     ) -> String {
         let stay = Duration::from_millis(4_000 + self.rng.below(12_000));
         let leave = tokio::time::sleep(stay);
@@ -166,6 +183,9 @@ impl Watcher {
                     Err(status) => Wakeup::Broken(format!("{:?}: {}", status.code(), status.message())),
                 },
                 () = tokio::time::sleep_until(ask_at), if self.spec.asks || is_ending => Wakeup::RequestProgress,
+                Some(step) = async { Some(reads.as_mut()?.step(|| self.cluster.recorder.now()).await) } => {
+                    Wakeup::CacheStep(step)
+                }
                 // Once the goal is set, stay on this member: it must deliver the remaining events.
                 () = &mut leave, if !is_ending => Wakeup::TimeToLeave,
                 _ = goal.changed(), if !is_ending => Wakeup::Goal,
@@ -179,13 +199,17 @@ impl Watcher {
                 Wakeup::Response(None) => return "the stream ended".to_owned(),
                 Wakeup::Broken(why) => return why,
                 Wakeup::TimeToLeave => return "left".to_owned(),
-                Wakeup::Goal => {}
-                Wakeup::RequestProgress => {
+                Wakeup::Goal | Wakeup::CacheStep(Step::Nothing) => {}
+                Wakeup::RequestProgress | Wakeup::CacheStep(Step::RequestProgress) => {
                     ask_at = Instant::now() + self.progress_interval();
                     let ask = RequestUnion::ProgressRequest(WatchProgressRequest {});
                     // If the queue is full, skip this request; another one follows.
                     let _full = requests.try_send(WatchRequest { request_union: Some(ask) });
                 }
+            }
+            let reached = self.liar.falsify_reached(self.next - 1);
+            if let Some(served) = reads.as_mut().and_then(|reads| reads.serve(reached, self.newest)) {
+                self.note(served);
             }
         }
         "done".to_owned()
@@ -203,6 +227,7 @@ impl Watcher {
                 let compact_revision = response.compact_revision;
                 self.note(Notice::Compacted { compact_revision });
                 self.next = self.next.max(compact_revision);
+                self.newest = self.next - 1;
                 return Some("compacted".to_owned());
             }
             let reason = response.cancel_reason;
@@ -217,7 +242,9 @@ impl Watcher {
             return None;
         }
         if response.events.is_empty() {
-            self.note(Notice::Progress { revision });
+            let is_own = response.watch_id >= 0;
+            let revision = if is_own { self.liar.falsify_progress(revision) } else { revision };
+            self.note(if is_own { Notice::OwnProgress { revision } } else { Notice::Progress { revision } });
             self.next = self.next.max(revision + 1);
             return None;
         }
@@ -225,7 +252,7 @@ impl Watcher {
         let last = events.last().map_or(0, |event| event.kv.mod_revision);
         self.liar.falsify_events(&mut events);
         self.note(Notice::Events { revision, events });
-        self.next = self.next.max(last + 1);
+        (self.next, self.newest) = (self.next.max(last + 1), last);
         None
     }
 
