@@ -5,6 +5,8 @@
 //! watch gets there only by a progress notification, which the apiserver requests at most every 100 ms.
 //!
 //! - **After a read**, the `progress_notify` watchers of that prefix on the same connection are prompted.
+//! - **After a conflict**, so are those of a prefix of the key. Since 1.38 an update that loses its comparison reads
+//!   nothing. It waits until the cache has reached the revision of the response, and tries again from there.
 //! - **While reads go to other members**, those watchers follow the store's revision. A client with several
 //!   endpoints sends its calls to each in turn, but its watch stays on one. The sign of this is a progress request
 //!   that no recent read explains.
@@ -24,7 +26,8 @@ use bytes::Bytes;
 use mvcc::watch::{Output, Stream, WatchId, WatchSpec};
 use mvcc::{KeyRange, Revision};
 use parking_lot::Mutex;
-use proto::etcdserverpb::RangeRequest;
+use proto::etcdserverpb::compare::TargetUnion;
+use proto::etcdserverpb::{RangeRequest, TxnRequest};
 use tokio::sync::Notify;
 
 use crate::grpc::call::Connection;
@@ -33,6 +36,8 @@ use crate::grpc::call::Connection;
 /// causes. Further watchers get only requested and periodic notifications.
 const WATCHERS_MAX: usize = 4096;
 const WATCHERS_PER_PREFIX_MAX: usize = 32;
+/// A conflict prompts only prefixes with up to this many slashes. A custom resource's has four.
+const PREFIX_SLASHES_MAX: usize = 8;
 
 /// A read explains the progress requests that arrive within this time after it.
 const READ_EXPLAINS: Duration = Duration::from_millis(50);
@@ -54,9 +59,19 @@ pub(crate) struct PrefixWatchers {
 struct PrefixWatcher {
     id: WatchId,
     prefix_len: usize,
-    /// The highest revision at which the prefix was read.
+    /// The highest revision of a read or a conflict.
     read_last: Revision,
     inbox: Arc<Inbox>,
+}
+
+impl PrefixWatcher {
+    fn prompt(&mut self, revision: Revision) {
+        if self.read_last < revision {
+            self.read_last = revision;
+            self.inbox.reads.lock().insert(self.id, revision);
+            self.inbox.filled.notify_one();
+        }
+    }
 }
 
 /// Passes reads to the task of one watch stream.
@@ -76,10 +91,29 @@ impl PrefixWatchers {
         }
         let mut by_stem = self.by_stem.lock();
         for watcher in by_stem.get_mut(stem(&request.key)).into_iter().flatten() {
-            if watcher.prefix_len >= request.key.len() && watcher.read_last < revision {
-                watcher.read_last = revision;
-                watcher.inbox.reads.lock().insert(watcher.id, revision);
-                watcher.inbox.filled.notify_one();
+            if watcher.prefix_len >= request.key.len() {
+                watcher.prompt(revision);
+            }
+        }
+    }
+
+    /// Returns the key to pass to [`PrefixWatchers::note_conflict`] if `request` fails. That is a txn that compares
+    /// the mod revision of one existing key and has no failure branch.
+    pub(crate) fn guarded_key(&self, request: &TxnRequest) -> Option<Bytes> {
+        let ([compare], []) = (&request.compare[..], &request.failure[..]) else { return None };
+        let is_guard = compare.range_end.is_empty()
+            && matches!(compare.target_union, Some(TargetUnion::ModRevision(1..)));
+        (is_guard && self.len.load(Ordering::Relaxed) > 0).then(|| compare.key.clone())
+    }
+
+    /// Prompts the watchers of each prefix of `key` that ends with a slash.
+    pub(crate) fn note_conflict(&self, key: &[u8], revision: Revision) {
+        let mut by_stem = self.by_stem.lock();
+        for slash in (0..key.len()).filter(|at| key[*at] == b'/').take(PREFIX_SLASHES_MAX) {
+            for watcher in by_stem.get_mut(&key[..slash]).into_iter().flatten() {
+                if watcher.prefix_len > slash {
+                    watcher.prompt(revision);
+                }
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Tests which reads prompt which watchers, and when watchers follow the store.
 
 use mvcc::watch::{Filters, Hub, HubConfig, WatchStart};
+use proto::etcdserverpb::{Compare, RequestOp};
 
 use super::*;
 
@@ -62,6 +63,33 @@ fn only_a_current_read_of_the_prefix_itself_prompts() {
     ] {
         let mut prompter = watching(&spec);
         prompter.connection.prefix_watchers.note_read(&request, revision(5));
+        assert_eq!(due(&mut prompter, Instant::now()) == [5], prompts, "{spec:?} {request:?}");
+    }
+}
+
+#[test]
+fn only_the_conflict_of_a_guarded_update_below_the_prefix_prompts() {
+    let guard = |key: &str, mod_revision| Compare {
+        key: key.to_owned().into(),
+        target_union: Some(TargetUnion::ModRevision(mod_revision)),
+        ..Default::default()
+    };
+    let txn = |compare| TxnRequest { compare, ..Default::default() };
+    let update = || txn(vec![guard("/r/pods/shop/web", 2)]);
+    let pods = || spec("/r/pods/", "/r/pods0");
+    for (spec, request, prompts) in [
+        (pods(), update(), true),
+        (spec("/r/pods", "/r/podt"), update(), false),
+        (pods(), txn(vec![guard("/r/podsets/web", 2)]), false),
+        (pods(), txn(vec![guard("/r/pods/shop/web", 0)]), false),
+        (pods(), txn(vec![guard("/r/pods/shop/web", 2); 2]), false),
+        (pods(), TxnRequest { failure: vec![RequestOp::default()], ..update() }, false),
+    ] {
+        let mut prompter = watching(&spec);
+        let watchers = &prompter.connection.prefix_watchers;
+        if let Some(key) = watchers.guarded_key(&request) {
+            watchers.note_conflict(&key, revision(5));
+        }
         assert_eq!(due(&mut prompter, Instant::now()) == [5], prompts, "{spec:?} {request:?}");
     }
 }

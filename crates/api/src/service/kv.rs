@@ -183,7 +183,11 @@ impl Services {
         if check::is_read_only(&request) {
             return self.read_txn(&call, request).await;
         }
+        let guarded_key = call.connection.prefix_watchers.guarded_key(&request);
         let (revision, outcome) = self.server_for(&call).await?.txn(request).await?;
+        if let Some(key) = guarded_key.filter(|_| !outcome.succeeded) {
+            call.connection.prefix_watchers.note_conflict(&key, revision);
+        }
         let (header, is_long) = (self.header(revision), Allowance::FULL.after(&outcome).is_none());
         Ok(self.charged(offload_if(is_long, move || wire::txn_response(&header, &outcome)).await?))
     }

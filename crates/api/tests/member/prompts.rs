@@ -119,6 +119,29 @@ async fn a_prompt_follows_all_fragments_of_earlier_events() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_lost_comparison_prompts_the_watcher_of_its_key() {
+    let running = start().await;
+    let client = client(&running, "", "");
+    let written = client.put(put("a/k", "")).await.unwrap().header.unwrap().revision;
+    let mut watch = Watch::open(&client).await;
+    let update = |mod_revision| TxnRequest {
+        compare: vec![Compare {
+            key: "a/k".into(),
+            target: compare::CompareTarget::Mod as i32,
+            target_union: Some(compare::TargetUnion::ModRevision(mod_revision)),
+            ..Default::default()
+        }],
+        success: vec![RequestOp { request: Some(request_op::Request::RequestPut(put("b", ""))) }],
+        failure: Vec::new(),
+    };
+    assert!(client.txn(update(written)).await.unwrap().succeeded);
+    watch.assert_silent().await;
+    assert!(!client.txn(update(written - 1)).await.unwrap().succeeded);
+    assert_eq!(watch.notification().await, (ID, written + 1));
+    running.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_refused_read_prompts_nobody() {
     let running = start().await;
     enable_auth(&client(&running, "", "")).await;
