@@ -5,12 +5,13 @@
 
 use std::path::PathBuf;
 
+use crate::programs::Source;
 use crate::shell::{self, root};
 use crate::{Command, Failure};
 
 pub const COMMAND: Command = Command {
     name: "kubernetes",
-    about: "a real control plane on Go's etcd and on ours must do the same [--ha [--quick|--short] [--part NAME]…] [--fill-store [--short]] [--next] [--upstream DIR] [--etcd PATH --etcdctl PATH] [--reference]",
+    about: "a real control plane on Go's etcd and on ours must do the same [--ha [--quick|--short] [--part NAME]…] [--fill-store [--short]] [--measure [--short|--save]] [--next] [--no-encryption] [--matrix] [--upstream DIR] [--etcd PATH --etcdctl PATH] [--reference]",
     run: kubernetes,
 };
 
@@ -22,6 +23,8 @@ fn kubernetes(arguments: &[String]) -> Result<(), Failure> {
         "ha"
     } else if given("--fill-store") {
         "fill-store"
+    } else if given("--measure") {
+        "measure"
     } else {
         "run"
     };
@@ -34,7 +37,8 @@ fn kubernetes(arguments: &[String]) -> Result<(), Failure> {
     default("--upstream", root().join(".upstream"));
     default("--out", target.join("kubernetes").join(out));
     if !(given("--reference") || given("--help") || (given("--etcd") && given("--etcdctl"))) {
-        let ours = shell::ours()?;
+        // Figures are those of the programs of a release.
+        let ours = if given("--save") { Source::NewProfile.programs()? } else { shell::ours()? };
         default("--etcd", ours.join("etcd"));
         default("--etcdctl", ours.join("etcdctl"));
     }

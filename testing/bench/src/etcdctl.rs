@@ -5,11 +5,12 @@ use std::process::Command;
 use std::time::Instant;
 
 use support::failure::{Outcome, ensure};
+use support::hardware::children_cpu_seconds;
 
 use crate::Plan;
 use crate::results::{CALL_CPU, Run, figures};
 use crate::rows::start_all;
-use crate::server::{Server, children_cpu_seconds};
+use crate::server::Server;
 
 /// Calls per slice. The kernel reports their total CPU time in steps of 10 ms.
 const CALLS: u64 = 50;

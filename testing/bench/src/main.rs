@@ -87,7 +87,7 @@ fn measure(plan: &Plan) -> Outcome {
     // A thousand connections to each server exceed the usual soft limit.
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
-    let machine = results::machine()?;
+    let machine = support::hardware::describe()?;
     println!("{machine}");
     let mut losses = Vec::new();
     let mut finish = |row: &str, runs| {

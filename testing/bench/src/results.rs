@@ -149,16 +149,6 @@ pub fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
     Some(upper.midpoint(values[(values.len() - 1) / 2]))
 }
 
-/// Describes the processor and the memory of this machine.
-pub fn machine() -> Outcome<String> {
-    let processors = fs::read_to_string("/proc/cpuinfo")?;
-    let model = processors.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
-    let model = model.map_or(std::env::consts::ARCH, |(_, model)| model);
-    let system = rustix::system::sysinfo();
-    let gib = system.totalram as f64 * f64::from(system.mem_unit) / f64::from(1 << 30);
-    Ok(format!("{} cores ({model}) and {gib:.0} GiB of memory", std::thread::available_parallelism()?))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

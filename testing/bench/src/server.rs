@@ -150,7 +150,7 @@ impl Server {
 
     /// Returns the user and system time of the process, in seconds.
     pub fn cpu_seconds(&self) -> Outcome<f64> {
-        Ok(cpu_seconds_at(&self.proc("stat")?, 11))
+        support::hardware::cpu_seconds(self.member.pid().or_fail("the server has not started")?)
     }
 
     pub fn memory(&self) -> Outcome<Memory> {
@@ -184,17 +184,4 @@ impl Server {
     pub fn stop(&mut self) -> Outcome {
         self.member.process()?.stop(Signal::TERM).map(drop)
     }
-}
-
-/// Returns the user and system time of all child processes that have been waited for.
-pub fn children_cpu_seconds() -> Outcome<f64> {
-    Ok(cpu_seconds_at(&fs::read_to_string("/proc/self/stat")?, 13))
-}
-
-/// Adds two adjacent times in a `stat` file. `field` counts from the end of the process name, which may
-/// contain spaces.
-fn cpu_seconds_at(stat: &str, field: usize) -> f64 {
-    let after_name = stat.rsplit(')').next().unwrap_or_default();
-    let ticks = after_name.split_whitespace().skip(field).take(2).filter_map(|text| text.parse::<u64>().ok());
-    ticks.sum::<u64>() as f64 / rustix::param::clock_ticks_per_second() as f64
 }

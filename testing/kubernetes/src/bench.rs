@@ -9,7 +9,7 @@ use serde_json::Value;
 use support::failure::{During, Failure, Outcome, ensure};
 use support::process::Process;
 
-use crate::control_plane::ControlPlane;
+use crate::control_plane::{ControlPlane, Kubernetes};
 use crate::etcd::{Builds, Etcd};
 use crate::host::Host;
 use crate::node::Nodes;
@@ -31,15 +31,16 @@ pub struct Bench {
     pub pki: Pki,
     pub folder: PathBuf,
     /// Flags in addition to the usual ones.
-    pub apiserver_flags: &'static [&'static str],
-    kubernetes: PathBuf,
+    pub apiserver_flags: Vec<String>,
+    pub node_count: usize,
+    pub kubernetes: Kubernetes,
     control_plane: Option<ControlPlane>,
     nodes: Option<Nodes>,
 }
 
 impl Bench {
     /// Creates the certificates and the transcript. Starts no process.
-    pub fn create(folder: &Path, kubernetes: &Path, builds: &Builds) -> Outcome<Bench> {
+    pub fn create(folder: &Path, kubernetes: &Kubernetes, builds: &Builds) -> Outcome<Bench> {
         fs::create_dir_all(folder.join("logs")).during("create the folder of the run")?;
         let transcript = Transcript::create(&folder.join("transcript.txt"))?;
         let host = Host::loopback("master");
@@ -51,8 +52,9 @@ impl Bench {
             etcd,
             pki,
             folder: folder.to_owned(),
-            apiserver_flags: &[],
-            kubernetes: kubernetes.to_owned(),
+            apiserver_flags: Vec::new(),
+            node_count: NODE_COUNT,
+            kubernetes: kubernetes.clone(),
             control_plane: None,
             nodes: None,
         })
@@ -66,7 +68,7 @@ impl Bench {
             &self.pki,
             &self.etcd,
             &self.folder,
-            self.apiserver_flags,
+            &self.apiserver_flags,
         )?;
         self.control_plane.insert(started).wait_ready()
     }
@@ -74,7 +76,7 @@ impl Bench {
     pub fn start_controllers_and_nodes(&mut self) -> Outcome {
         self.control_plane_mut()?.start_controllers()?;
         let servers = [self.control_plane()?.address];
-        self.nodes = Some(Nodes::start(NODE_COUNT, &self.pki, &servers)?);
+        self.nodes = Some(Nodes::start(self.node_count, &self.pki, &servers)?);
         Ok(())
     }
 
@@ -98,7 +100,7 @@ impl Bench {
 
     /// Builds a kubectl command that keeps its config and cache in the run's folder.
     fn kubectl_command(&self, arguments: &[&str]) -> Outcome<Command> {
-        let mut command = Command::new(self.kubernetes.join("kubectl"));
+        let mut command = Command::new(self.kubernetes.programs.join("kubectl"));
         command.arg("--kubeconfig").arg(&self.control_plane()?.kubeconfig).args(arguments);
         command.current_dir(env!("CARGO_MANIFEST_DIR"));
         command.env("HOME", &self.folder).env("KUBECACHEDIR", self.folder.join("kubectl-cache"));

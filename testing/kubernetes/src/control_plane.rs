@@ -1,5 +1,6 @@
 //! Runs kube-apiserver, kube-controller-manager and kube-scheduler against one etcd member.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -14,6 +15,7 @@ use support::process::Process;
 use crate::api_client::{Client, Identity};
 use crate::etcd::Etcd;
 use crate::host::Host;
+use crate::options::Variant;
 use crate::pki::Pki;
 use crate::process;
 use crate::wait;
@@ -28,6 +30,14 @@ const COMPACTION_INTERVAL: &str = "20s";
 
 /// Name of the key in the encryption configuration, and so in the prefix of each encrypted value.
 pub const ENCRYPTION_KEY_NAME: &str = "key1";
+
+/// A release of Kubernetes, and its way of storing objects.
+#[derive(Clone)]
+pub struct Kubernetes {
+    /// The folder with its programs.
+    pub programs: PathBuf,
+    pub variant: Variant,
+}
 
 /// The components that elect a leader through the API server.
 #[derive(Clone, Copy)]
@@ -69,20 +79,18 @@ pub struct Consistency {
 }
 
 impl ControlPlane {
-    /// Starts an API server on the member's host, with that member as its only endpoint. The other
-    /// components follow with [`Self::start_controllers`].
+    /// Starts an API server on the member's host, with that member as an endpoint. `--etcd-servers` in `extra_flags`
+    /// adds further ones. The other components follow with [`Self::start_controllers`].
     pub fn spawn(
         name: &str,
-        programs: &Path,
+        kubernetes: &Kubernetes,
         pki: &Pki,
         etcd: &Etcd,
         folder: &Path,
-        extra_flags: &[&str],
+        extra_flags: &[impl AsRef<OsStr>],
     ) -> Outcome<ControlPlane> {
-        let host = &etcd.host;
+        let (host, programs) = (&etcd.host, &kubernetes.programs);
         let [port] = host.ports([6443])?;
-        let encryption = folder.join("encryption.yaml");
-        write_encryption_config(&encryption)?;
         let file = |name: &str| pki.path(name).display().to_string();
         // The advertised address must not be loopback. Nothing connects to the placeholder.
         let advertised = if host.is_loopback() { "10.255.0.1".to_owned() } else { host.address.to_string() };
@@ -93,7 +101,6 @@ impl ControlPlane {
             format!("--etcd-certfile={}", file("apiserver-etcd-client.crt")),
             format!("--etcd-keyfile={}", file("apiserver-etcd-client.key")),
             format!("--etcd-compaction-interval={COMPACTION_INTERVAL}"),
-            format!("--encryption-provider-config={}", encryption.display()),
             format!("--bind-address={}", host.address),
             format!("--secure-port={port}"),
             format!("--advertise-address={advertised}"),
@@ -109,6 +116,11 @@ impl ControlPlane {
             "--enable-admission-plugins=NodeRestriction".to_owned(),
             "--allow-privileged=true".to_owned(),
         ]);
+        if kubernetes.variant.encrypts {
+            let encryption = folder.join("encryption.yaml");
+            write_encryption_config(&encryption)?;
+            command.arg(format!("--encryption-provider-config={}", encryption.display()));
+        }
         command.args(extra_flags);
         // The API server compares its caches with etcd and panics where they differ.
         command.env("KUBE_WATCHCACHE_CONSISTENCY_CHECKER", "true");
@@ -220,6 +232,11 @@ impl ControlPlane {
 
     pub fn identity(&self) -> &Identity {
         &self.admin
+    }
+
+    /// Returns the process ids of the API server and the controllers.
+    pub fn pids(&self) -> impl Iterator<Item = u32> {
+        self.controllers.iter().map(|controller| controller.process.id()).chain([self.apiserver.id()])
     }
 
     /// Fails if any component has exited.

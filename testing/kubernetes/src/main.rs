@@ -10,6 +10,7 @@ mod etcd;
 mod fill_store;
 mod ha;
 mod host;
+mod measure;
 mod node;
 mod options;
 mod pki;
@@ -31,8 +32,9 @@ use support::namespaces;
 use support::program::exit_code;
 
 use crate::bench::Bench;
+use crate::control_plane::Kubernetes;
 use crate::etcd::Builds;
-use crate::options::{Options, Script, Subject};
+use crate::options::{Options, Script, Subject, Variant};
 use crate::transcript::Transcript;
 
 /// The first argument of a program that is already in its own namespaces.
@@ -47,6 +49,7 @@ struct Record {
     lines: Vec<String>,
     gaps: Vec<ha::Gap>,
     timeline: Vec<String>,
+    figures: Vec<measure::Figure>,
 }
 
 fn main() -> ExitCode {
@@ -55,14 +58,27 @@ fn main() -> ExitCode {
     let done = match options.script() {
         Script::HighAvailability { .. } if !inside => namespaces::this_program()
             .and_then(|mut again| Err(again.arg(INSIDE).args(std::env::args_os().skip(1)).exec().into())),
-        _ => both(&options),
+        _ => each_variant(&options),
     };
     exit_code("kubernetes", done)
 }
 
-fn both(options: &Options) -> Outcome {
+fn each_variant(options: &Options) -> Outcome {
     wait::listen_for_interrupts()?;
-    let kubernetes = program(&options.upstream, if options.next { "kubernetes-next" } else { "kubernetes" })?;
+    // Find all programs first, so that a missing release does not end a long run halfway.
+    let find = |variant: Variant| {
+        Ok(Kubernetes { programs: program(&options.upstream, variant.release())?, variant })
+    };
+    for kubernetes in options.variants().into_iter().map(find).collect::<Outcome<Vec<_>>>()? {
+        let name = kubernetes.variant.name();
+        println!("{name}");
+        let out = if options.matrix { options.out.join(name) } else { options.out.clone() };
+        both(options, &kubernetes, &out)?;
+    }
+    Ok(())
+}
+
+fn both(options: &Options, kubernetes: &Kubernetes, out: &Path) -> Outcome {
     let go = program(&options.upstream, "etcd-3.7")?;
     let go = Programs {
         etcd: program(&go, "etcd")?,
@@ -73,7 +89,7 @@ fn both(options: &Options) -> Outcome {
     let mut reference_record = None;
     if !options.alone {
         println!("on Go's etcd");
-        let (record, done) = once(Subject::Go, options, &kubernetes, &reference, None)?;
+        let (record, done) = once(Subject::Go, options, kubernetes, out, &reference, None)?;
         done?;
         reference_record = Some(record);
     }
@@ -91,21 +107,28 @@ fn both(options: &Options) -> Outcome {
     };
     let ours = Builds { tested, reference: go };
     println!("on our etcd");
-    let (our_record, done) = once(Subject::Kelson, options, &kubernetes, &ours, reference_record.as_ref())?;
+    let (our_record, done) =
+        once(Subject::Kelson, options, kubernetes, out, &ours, reference_record.as_ref())?;
     let Some(reference_record) = reference_record else { return done };
     if !reference_record.gaps.is_empty() {
         let table = ha::side_by_side(&reference_record.gaps, &our_record.gaps);
-        fs::write(options.out.join("gaps.txt"), format!("{table}\n"))?;
+        fs::write(out.join("gaps.txt"), format!("{table}\n"))?;
         println!("{table}");
     }
     done?;
+    if let Script::Measure { .. } = options.script() {
+        let results =
+            measure::pages::Results::new(&reference_record.figures, &our_record.figures, kubernetes)?;
+        println!("\n{}", results.text());
+        return if options.save { results.save() } else { Ok(()) };
+    }
     if let Script::FillStore { .. } = options.script() {
         // The two programs are meant to differ here.
         return Ok(());
     }
     let differences = transcript::differences(&reference_record.lines, &our_record.lines);
     ensure!(differences.is_empty(), "the transcripts differ\n{}", differences.join("\n"));
-    println!("the transcripts are equal: {}", options.out.display());
+    println!("the transcripts are equal: {}", out.display());
     Ok(())
 }
 
@@ -118,11 +141,12 @@ fn program(folder: &Path, name: &str) -> Outcome<PathBuf> {
 fn once(
     subject: Subject,
     options: &Options,
-    kubernetes: &Path,
+    kubernetes: &Kubernetes,
+    out: &Path,
     builds: &Builds,
     earlier: Option<&Record>,
 ) -> Outcome<(Record, Outcome)> {
-    let folder = &options.out.join(if subject == Subject::Go { "reference" } else { "ours" });
+    let folder = &out.join(if subject == Subject::Go { "reference" } else { "ours" });
     if folder.exists() {
         fs::remove_dir_all(folder).during(folder.display())?;
     }
@@ -142,6 +166,13 @@ fn once(
             let mut run = fill_store::Run::new(&mut bench, subject)?;
             let done = run.all(depth);
             record.timeline = run.end(earlier.map_or(&[], |earlier| &earlier.timeline));
+            finish(&mut bench.transcript, done, &mut record)
+        }
+        Script::Measure { depth } => {
+            let mut bench = Bench::create(&folder, kubernetes, builds)?;
+            let mut run = measure::Run::new(&mut bench, depth);
+            let done = run.all();
+            record.figures = run.figures;
             finish(&mut bench.transcript, done, &mut record)
         }
         Script::HighAvailability { depth, ref parts } => {

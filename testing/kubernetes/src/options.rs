@@ -12,6 +12,29 @@ pub enum Subject {
     Kelson,
 }
 
+/// The release of Kubernetes, and whether it has an encryption configuration.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Variant {
+    pub is_next: bool,
+    pub encrypts: bool,
+}
+
+impl Variant {
+    /// Returns whether consistent gets are served from the caches, as lists always are.
+    pub fn gets_from_cache(self) -> bool {
+        self.is_next && !self.encrypts
+    }
+
+    /// Returns the folder of the release under `--upstream`.
+    pub fn release(self) -> &'static str {
+        if self.is_next { "kubernetes-next" } else { "kubernetes" }
+    }
+
+    pub fn name(self) -> String {
+        format!("{}-{}", self.release(), if self.encrypts { "encrypted" } else { "unencrypted" })
+    }
+}
+
 /// How much of a script is run.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Depth {
@@ -44,6 +67,8 @@ pub enum Script {
     Single { kill_rounds: usize, soak: Option<Duration> },
     /// One control plane on a store that reaches its quota.
     FillStore { depth: Depth },
+    /// The timings of `docs/kubernetes.md`.
+    Measure { depth: Depth },
     /// Three masters. Empty `parts` selects all parts of that depth.
     HighAvailability { depth: Depth, parts: Vec<Part> },
 }
@@ -56,7 +81,13 @@ pub struct Options {
     pub upstream: PathBuf,
     /// Use the next Kubernetes release (the peer kubernetes-next)
     #[arg(long)]
-    pub next: bool,
+    next: bool,
+    /// Give the API servers no encryption configuration. The next release then serves gets from its caches too
+    #[arg(long)]
+    no_encryption: bool,
+    /// Run the script on both releases, with and without encryption, each in a folder of its own
+    #[arg(long, conflicts_with_all = ["next", "no_encryption", "measure"])]
+    pub matrix: bool,
     /// The etcd under test; required unless --reference
     #[arg(long)]
     pub etcd: Option<PathBuf>,
@@ -87,10 +118,16 @@ pub struct Options {
     /// Run three masters; each member and each master fails in turn. Needs network namespaces
     #[arg(long, group = "script")]
     ha: bool,
+    /// Time reads, kubectl apply, a namespace deletion, a rollout and the API server's start, on both stores
+    #[arg(long, group = "script", conflicts_with_all = ["quick", "parts", "alone", "reference"])]
+    measure: bool,
+    /// With --measure --next --no-encryption: write the tables into the README and docs/kubernetes.md
+    #[arg(long, requires_all = ["measure", "next", "no_encryption"], conflicts_with_all = ["short", "ha", "fill_store", "matrix"])]
+    pub save: bool,
     /// With --ha: fewer faults and rounds
     #[arg(long, requires = "script", conflicts_with_all = ["kills", "soak"], overrides_with = "short")]
     quick: bool,
-    /// As run by CI: the minimal set of --ha, or --fill-store without the alarm
+    /// As run by CI: the minimal set of --ha, or --fill-store without the alarm. With --measure: small workloads
     #[arg(long, requires = "script", conflicts_with_all = ["kills", "soak"])]
     short: bool,
     /// With --ha: run only this part; repeatable
@@ -99,6 +136,17 @@ pub struct Options {
 }
 
 impl Options {
+    pub fn variants(&self) -> Vec<Variant> {
+        if self.matrix {
+            [false, true]
+                .into_iter()
+                .flat_map(|is_next| [true, false].map(|encrypts| Variant { is_next, encrypts }))
+                .collect()
+        } else {
+            vec![Variant { is_next: self.next, encrypts: !self.no_encryption }]
+        }
+    }
+
     pub fn script(&self) -> Script {
         let depth = match (self.short, self.quick) {
             (true, _) => Depth::Short,
@@ -107,6 +155,8 @@ impl Options {
         };
         if self.fill_store {
             Script::FillStore { depth }
+        } else if self.measure {
+            Script::Measure { depth }
         } else if self.ha {
             Script::HighAvailability { depth, parts: self.parts.clone() }
         } else {
@@ -138,5 +188,20 @@ mod tests {
         assert!(parse("--ha --kills 3").is_err());
         assert!(parse("--fill-store --short").is_ok() && parse("--fill-store --ha").is_err());
         assert!(parse("--quick").is_err());
+    }
+
+    #[test]
+    fn only_the_full_measurement_of_the_documented_variant_is_saved() {
+        assert!(parse("--measure --next --no-encryption --save").unwrap().variants()[0].gets_from_cache());
+        for line in ["--measure --next", "--measure --next --no-encryption --short", "--next --no-encryption"]
+        {
+            assert!(parse(&format!("{line} --save")).is_err(), "{line}");
+        }
+    }
+
+    #[test]
+    fn the_matrix_has_four_variants() {
+        let variants = parse("--ha --matrix").unwrap().variants();
+        assert_eq!(std::collections::BTreeSet::from_iter(variants.into_iter().map(Variant::name)).len(), 4);
     }
 }

@@ -5,6 +5,7 @@ pub mod certificates;
 #[cfg(feature = "cluster")]
 pub mod cluster;
 pub mod failure;
+pub mod hardware;
 #[cfg(feature = "cluster")]
 pub mod http;
 pub mod image;

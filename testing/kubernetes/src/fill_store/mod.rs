@@ -47,7 +47,7 @@ impl Run<'_> {
         bench.etcd.member.initial_cluster.clone_from(&witness.member.initial_cluster);
         witness.member.flags.push("--quota-backend-bytes=-1".to_owned());
         bench.etcd.member.flags.push(format!("--quota-backend-bytes={}", QUOTA_MIB << 20));
-        bench.apiserver_flags = &["--etcd-compaction-interval=5s"];
+        bench.apiserver_flags = vec!["--etcd-compaction-interval=5s".to_owned()];
         let name = if subject == Subject::Go { "Go's etcd" } else { "Kelson" };
         let timeline = vec![
             format!("{name} with a quota of {QUOTA_MIB} MiB"),

@@ -13,7 +13,7 @@ use support::failure::{During, Failure, Outcome, ensure};
 use support::namespaces::{Machine, Unplug};
 
 use crate::api_client::Identity;
-use crate::control_plane::ControlPlane;
+use crate::control_plane::{ControlPlane, Kubernetes};
 use crate::etcd::{Builds, Etcd};
 use crate::ha::disk::Disk;
 use crate::ha::gap::Gap;
@@ -101,7 +101,7 @@ pub struct Cluster {
     pub controller_restarts: usize,
     authorities: Arc<Authorities>,
     builds: Builds,
-    kubernetes: PathBuf,
+    kubernetes: Kubernetes,
     nodes: Option<Nodes>,
     /// Number of workloads started. Used to name their namespaces.
     load_count: usize,
@@ -110,7 +110,12 @@ pub struct Cluster {
 
 impl Cluster {
     /// Creates the hosts, the certificates and the transcript. Starts no process.
-    pub fn create(folder: &Path, kubernetes: &Path, builds: &Builds, storage: Storage) -> Outcome<Cluster> {
+    pub fn create(
+        folder: &Path,
+        kubernetes: &Kubernetes,
+        builds: &Builds,
+        storage: Storage,
+    ) -> Outcome<Cluster> {
         let mut cluster = Cluster {
             transcript: Transcript::create(&folder.join("transcript.txt"))?,
             masters: Vec::new(),
@@ -120,7 +125,7 @@ impl Cluster {
             controller_restarts: 0,
             authorities: Authorities::create(&folder.join("authorities"))?,
             builds: builds.clone(),
-            kubernetes: kubernetes.to_owned(),
+            kubernetes: kubernetes.clone(),
             nodes: None,
             load_count: 0,
             storage,
@@ -306,7 +311,7 @@ impl Cluster {
     }
 
     pub fn programs_of_kubernetes(&self) -> &Path {
-        &self.kubernetes
+        &self.kubernetes.programs
     }
 
     pub fn name(&self, index: usize) -> &str {
@@ -329,7 +334,7 @@ impl Cluster {
     /// Runs kubectl against one master's API server, without writing to the transcript.
     pub fn kubectl(&self, index: usize, arguments: &[&str]) -> Outcome<Ran> {
         let master = &self.masters[index];
-        let mut command = master.host.command(&self.kubernetes.join("kubectl"));
+        let mut command = master.host.command(&self.kubernetes.programs.join("kubectl"));
         command.arg("--kubeconfig").arg(&master.plane()?.kubeconfig).args(arguments);
         command.env("HOME", &self.folder).env("KUBECACHEDIR", master.folder.join("kubectl-cache"));
         run(&mut command, None, KUBECTL_LIMIT)

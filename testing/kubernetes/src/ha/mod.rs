@@ -20,6 +20,7 @@ pub use crate::ha::gap::{Gap, side_by_side};
 
 use support::failure::Outcome;
 
+use crate::control_plane::Kubernetes;
 use crate::etcd::Builds;
 use crate::ha::cluster::{Cluster, MASTER_COUNT, NODE_COUNT, SOON, Storage};
 use crate::ha::fault::{Fault, Role};
@@ -87,7 +88,7 @@ pub struct Run {
 }
 
 impl Run {
-    pub fn create(folder: &Path, kubernetes: &Path, builds: &Builds, plan: &Plan) -> Outcome<Run> {
+    pub fn create(folder: &Path, kubernetes: &Kubernetes, builds: &Builds, plan: &Plan) -> Outcome<Run> {
         Ok(Run { cluster: Cluster::create(folder, kubernetes, builds, plan.storage())? })
     }
 

@@ -26,10 +26,13 @@ pub fn all(bench: &mut Bench, kill_rounds: usize, soak: Option<Duration>) -> Out
     start(bench)?;
     create::objects(bench)?;
     stored::places(bench)?;
-    stored::encryption(bench)?;
+    if bench.kubernetes.variant.encrypts {
+        stored::encryption(bench)?;
+    }
     workload::deployment(bench)?;
     workload::events(bench)?;
     read::counted(bench)?;
+    read::after_writes(bench)?;
     read::pages(bench)?;
     read::changes(bench)?;
     read::caches(bench)?;

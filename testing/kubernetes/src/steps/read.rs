@@ -5,6 +5,8 @@ use support::failure::Outcome;
 
 use crate::bench::Bench;
 
+const CONSISTENT_READS: &str = "apiserver_watch_cache_consistent_read_total";
+
 pub fn counted(bench: &mut Bench) -> Outcome {
     bench.transcript.step("Every kubectl get asks etcd");
     let before = bench.etcd.handled("Range")?;
@@ -26,6 +28,35 @@ pub fn counted(bench: &mut Bench) -> Outcome {
     let version =
         list["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse().ok()).unwrap_or(0);
     bench.transcript.check("a list is as new as etcd was when it began", version >= revision);
+    Ok(())
+}
+
+/// Reads an object right after it and another kind were written. Its cache then needs a progress notification.
+pub fn after_writes(bench: &mut Bench) -> Outcome {
+    const ROUNDS: usize = 10;
+    const ACCOUNTS: &str = "/api/v1/namespaces/shop/serviceaccounts";
+    bench.transcript.step("Gets and lists see the last write, also after a write of another kind");
+    let plane = bench.control_plane()?;
+    let from_cache =
+        || plane.metric(CONSISTENT_READS, &["resource=\"serviceaccounts\"", "fallback=\"false\""]);
+    let (before, mut client, mut stale) = (from_cache()?, plane.admin(), 0);
+    let (account, list) = (format!("{ACCOUNTS}/clerk"), format!("{ACCOUNTS}?labelSelector=round"));
+    for round in 0..2 * ROUNDS {
+        let change = serde_json::json!({"metadata": {"labels": {"round": round.to_string()}}});
+        let written = client.patch(&account, &change)?.must("label an account")?;
+        client.patch("/api/v1/namespaces/storm", &change)?.must("label a namespace")?;
+        let read = if round < ROUNDS {
+            client.get(&account)?.must("get an account")?
+        } else {
+            client.get(&list)?.must("list accounts")?["items"][0].take()
+        };
+        stale += usize::from(read["metadata"] != written["metadata"]);
+    }
+    let (served, variant) = (from_cache()? - before, bench.kubernetes.variant);
+    let (what, least) =
+        if variant.gets_from_cache() { ("gets and lists", 2 * ROUNDS) } else { ("lists", ROUNDS) };
+    bench.transcript.check(&format!("the {what} come from the cache"), served >= least as f64);
+    bench.transcript.check("none is stale", stale == 0);
     Ok(())
 }
 
@@ -135,10 +166,9 @@ pub fn caches(bench: &mut Bench) -> Outcome {
 }
 
 pub fn consistent_reads(bench: &mut Bench) -> Outcome {
-    const READS: &str = "apiserver_watch_cache_consistent_read_total";
     let plane = bench.control_plane()?;
-    let fallen_back = plane.metric(READS, &["fallback=\"true\""])?;
-    let from_cache = plane.metric(READS, &["fallback=\"false\"", "success=\"true\""])?;
+    let fallen_back = plane.metric(CONSISTENT_READS, &["fallback=\"true\""])?;
+    let from_cache = plane.metric(CONSISTENT_READS, &["fallback=\"false\"", "success=\"true\""])?;
     bench
         .transcript
         .remark(&format!("consistent reads from a cache: {from_cache}; fallen back: {fallen_back}"));

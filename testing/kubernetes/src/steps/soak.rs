@@ -18,6 +18,8 @@ const OBJECT_COUNT: usize = 200;
 
 const WRITE_PAUSE: Duration = Duration::from_millis(5);
 
+const WRITES_PER_READ: usize = 10;
+
 const TIME_BETWEEN_KILLS: Duration = Duration::from_secs(45);
 
 pub fn soak(bench: &mut Bench, length: Duration) -> Outcome {
@@ -71,6 +73,10 @@ fn write(identity: &Identity, written: &AtomicUsize, stop: &AtomicBool) {
         };
         if answer.is_ok_and(|answer| matches!(answer.status, 200 | 201)) {
             written.fetch_add(1, Ordering::Relaxed);
+        }
+        // A consistent read of a quiet kind advances that cache by a progress notification. It fails during a kill.
+        if number.is_multiple_of(WRITES_PER_READ) {
+            let _unchecked = client.get("/api/v1/namespaces/shop/configmaps?timeout=5s");
         }
         number += 1;
         std::thread::sleep(WRITE_PAUSE);
