@@ -12,7 +12,8 @@ use crate::storage::{InitialState, Storage, StorageError};
 /// The consecutive entries after `before`. The driver updates it through [`crate::RawNode::storage_mut`].
 ///
 /// The driver may append a [`crate::Persist`]'s entries either on receiving it or once it is durable. Both
-/// are safe, because raft reads its own unstable copy until the write is acknowledged.
+/// are safe, because raft reads its own unstable copy until the write is acknowledged. A driver that appends
+/// late must not compact past [`crate::RawNode::durable_commit`].
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStorage {
     hard_state: HardState,

@@ -318,6 +318,10 @@ impl Member {
             // The disk already holds a newer snapshot from the leader.
             return false;
         }
+        if self.storage_append == StorageAppend::WhenDurable && running.node.durable_commit() < Some(index) {
+            // The storage may still hold the entries that the applied ones have replaced.
+            return false;
+        }
         let (conf_state, data) = (machine.conf_state.clone(), encode_machine(machine));
         let storage = running.node.storage_mut();
         if storage.last_index() < index
