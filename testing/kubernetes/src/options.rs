@@ -119,10 +119,10 @@ pub struct Options {
     #[arg(long, group = "script")]
     ha: bool,
     /// Time reads, kubectl apply, a namespace deletion, a rollout and the API server's start, on both stores
-    #[arg(long, group = "script", conflicts_with_all = ["quick", "parts", "alone", "reference"])]
+    #[arg(long, group = "script", conflicts_with_all = ["quick", "parts"])]
     measure: bool,
     /// With --measure --next --no-encryption: write the tables into the README and docs/kubernetes.md
-    #[arg(long, requires_all = ["measure", "next", "no_encryption"], conflicts_with_all = ["short", "ha", "fill_store", "matrix"])]
+    #[arg(long, requires_all = ["measure", "next", "no_encryption"], conflicts_with_all = ["short", "alone", "reference", "ha", "fill_store", "matrix"])]
     pub save: bool,
     /// With --ha: fewer faults and rounds
     #[arg(long, requires = "script", conflicts_with_all = ["kills", "soak"], overrides_with = "short")]

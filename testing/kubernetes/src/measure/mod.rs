@@ -65,7 +65,7 @@ impl Run<'_> {
     pub fn all(&mut self) -> Outcome {
         self.bench.transcript.step("One member, a control plane and ten fake nodes");
         self.bench.etcd.start()?;
-        self.bench.start_apiserver("first")?;
+        let first_start = self.timed_start(|bench| bench.start_apiserver("first"))?;
         self.bench.start_controllers_and_nodes()?;
         workloads::wait_for_controllers(self.bench)?;
         self.beside_writes(|run| {
@@ -74,6 +74,10 @@ impl Run<'_> {
             run.rollout()
         })?;
         self.bench.stop_controllers_and_nodes()?;
+        self.note_median(
+            "Seconds until the API server of a new cluster is ready".to_owned(),
+            vec![first_start],
+        );
         self.restarts()?;
         self.check_caches()?;
         self.bench.stop_apiserver()?;
@@ -129,11 +133,11 @@ impl Run<'_> {
         self.bench.transcript.step("Starts of the API server");
         let mut starts = Vec::new();
         for _ in 0..self.sizes.rounds {
-            let before = Trace::of_store(self.bench)?;
-            self.bench.control_plane_mut()?.restart_apiserver()?;
-            let began = Instant::now();
-            self.bench.control_plane_mut()?.wait_ready()?;
-            starts.push((began.elapsed(), Trace::now(self.bench)?.since(&before)));
+            starts.push(self.timed_start(|bench| {
+                let plane = bench.control_plane_mut()?;
+                plane.restart_apiserver()?;
+                plane.wait_ready()
+            })?);
         }
         self.note_median("Seconds until a restarted API server is ready".to_owned(), starts);
         Ok(())
@@ -189,6 +193,14 @@ impl Run<'_> {
         Ok((began.elapsed(), Trace::now(self.bench)?.since(&before)))
     }
 
+    /// Times the start of an API server, whose counters begin at zero. No controller may be running.
+    fn timed_start(&mut self, start: impl FnOnce(&mut Bench) -> Outcome) -> Outcome<(Duration, Trace)> {
+        let before = Trace::of_store(self.bench)?;
+        let began = Instant::now();
+        start(self.bench)?;
+        Ok((began.elapsed(), Trace::now(self.bench)?.since(&before)))
+    }
+
     fn note_median(&mut self, description: String, mut rounds: Vec<(Duration, Trace)>) {
         rounds.sort_by_key(|(duration, _)| *duration);
         let (duration, trace) = rounds.swap_remove(rounds.len() / 2);
@@ -196,7 +208,12 @@ impl Run<'_> {
     }
 
     fn note(&mut self, description: String, value: f64, trace: Option<Trace>) -> &mut Figure {
-        self.bench.transcript.remark(&format!("{description}: {value:.2}"));
+        let line = format!(
+            "{description}: {value:.2}{}",
+            trace.map(|trace| format!(" {trace:.2?}")).unwrap_or_default()
+        );
+        println!("    {line}");
+        self.bench.transcript.remark(&line);
         self.figures.push(Figure { description, value, is_headline: false, trace });
         self.figures.last_mut().expect("just pushed")
     }

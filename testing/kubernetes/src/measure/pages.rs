@@ -112,6 +112,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_durations_have_a_trace() {
+        let figures = |rate, secs| {
+            let trace = Trace { store_calls: 7.0, cache_wait_secs: secs / 2.0, ..Trace::default() };
+            [("rate", rate, None), ("time", secs, Some(trace))].map(|(name, value, trace)| Figure {
+                description: name.to_owned(),
+                value,
+                is_headline: true,
+                trace,
+            })
+        };
+        let (etcd, kelson) = (figures(20.0, 4.0), figures(400.0, 1.0));
+        let text = Results { etcd: &etcd, kelson: &kelson, setting: "Here.".to_owned() }.text();
+        assert!(
+            text.contains("| rate | 20.0 | 400 | **20.0** |\n| time | 4.00 | 1.00 | **0.25** |\n\nHere.\n"),
+            "{text}"
+        );
+        assert!(text.contains("---|\n| time | 4.00 / 1.00 | 7 / 7 | 0.00 / 0.00 | 2.00 / 0.50 |"), "{text}");
+    }
+
+    #[test]
     fn the_readme_repeats_lines_of_the_full_table() {
         let [readme, page] = [README, PAGE].map(|page| fs::read_to_string(path(page)).unwrap());
         let (headlines, figures) =

@@ -8,7 +8,7 @@ use super::writer;
 use crate::bench::Bench;
 
 /// Counters since the processes started, or their growth during a workload. The API server's omit the background writes.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Trace {
     pub store_calls: f64,
     /// The sum over all calls, which may overlap.
