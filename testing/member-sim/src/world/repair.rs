@@ -182,9 +182,11 @@ impl World {
         let witnesses = self.running().into_iter().filter(is_witness).filter_map(|other| self.server(other));
         let clusters: Vec<_> = witnesses.map(Server::cluster).collect();
         let (orders, harmed) = (self.orders.lock(), self.harmed.len() + usize::from(earlier.is_none()));
+        // A founder has its name from the start. Only its client URLs show its peers that it has run.
+        let has_announced = |member: &Member| !member.attributes.client_urls.is_empty();
         !clusters.is_empty()
             && clusters.iter().all(|cluster| {
-                cluster.member(id).is_some_and(Member::is_started) && orders.voters(cluster) > 2 * harmed
+                cluster.member(id).is_some_and(has_announced) && orders.voters(cluster) > 2 * harmed
             })
     }
 
