@@ -47,6 +47,8 @@ pub struct Slot {
 pub struct Process {
     pub server: Server,
     stages: Stages,
+    /// The stages that have stopped. Their threads would have ended.
+    ended: Vec<Stage>,
     tasks: JoinSet<()>,
     /// A watcher on all keys.
     observer: Stream,
@@ -129,7 +131,7 @@ impl Slot {
         let publishing = server.clone();
         tasks.spawn_on(async move { publishing.become_ready().await }, runtime);
         let observer = observe(&server);
-        self.process = Some(Process { server, stages, tasks, observer });
+        self.process = Some(Process { server, stages, ended: Vec::new(), tasks, observer });
     }
 
     /// Cuts the power of a running member.
@@ -182,9 +184,11 @@ impl Slot {
 }
 
 impl Process {
-    /// Runs one turn of a stage. Returns `false` if the stage has stopped.
-    pub fn turn(&mut self, stage: Stage) -> bool {
-        self.stages.turn(stage)
+    /// Runs one turn of a stage, unless it has stopped.
+    pub fn turn(&mut self, stage: Stage) {
+        if !self.ended.contains(&stage) && !self.stages.turn(stage) {
+            self.ended.push(stage);
+        }
     }
 
     /// Runs the background workers that are due.
