@@ -1,4 +1,4 @@
-//! A cluster in which each member has its own disk, and all lose power together.
+//! A cluster in which each member has its own disk. The first members, or all, share the power supply that is cut.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -24,8 +24,10 @@ pub struct Cluster {
     pub disks: Vec<SharedDisk>,
     /// Copies of the disks right after the last power cut.
     recovered: Vec<Disk>,
-    mounts: Vec<Mount>,
+    mounts: Vec<Option<Mount>>,
     pub power: Power,
+    /// The number of members, from the first on, that `power` supplies.
+    supplied: usize,
     folder: PathBuf,
 }
 
@@ -33,6 +35,7 @@ impl Cluster {
     pub fn new(
         etcd: &Path,
         count: usize,
+        supplied: usize,
         folder: &Path,
         behaviour: Behaviour,
         seed: u64,
@@ -44,19 +47,36 @@ impl Cluster {
             member.flags = SNAPSHOT_FLAGS.map(str::to_owned).to_vec();
             Ok(member)
         });
-        let members = members.collect::<Outcome<_>>()?;
+        let mut members: Vec<Member> = members.collect::<Outcome<_>>()?;
+        let initial = cluster::initial(&members);
+        members.iter_mut().for_each(|member| member.initial_cluster = Some(initial.clone()));
         let power = Power::default();
+        let supply = |index: usize| if index < supplied { power.clone() } else { Power::default() };
         let recovered: Vec<_> =
-            (seed..).take(count).map(|seed| Disk::new(behaviour, power.clone(), seed)).collect();
+            (0..count).zip(seed..).map(|(index, seed)| Disk::new(behaviour, supply(index), seed)).collect();
         let disks = recovered.iter().cloned().map(SharedDisk::new).collect();
-        Ok(Cluster { members, disks, recovered, mounts: Vec::new(), power, folder: folder.to_owned() })
+        let mounts = members.iter().map(|_| None).collect();
+        Ok(Cluster { members, disks, recovered, mounts, power, supplied, folder: folder.to_owned() })
     }
 
-    pub fn start(&mut self) -> Outcome {
-        for (member, disk) in self.members.iter().zip(&self.disks) {
-            self.mounts.push(disk.mount(&member.dir.join(MOUNT_POINT))?);
+    pub fn first(&mut self) -> &mut Member {
+        &mut self.members[0]
+    }
+
+    /// Mounts the disks that are not mounted.
+    pub fn mount(&mut self) -> Outcome {
+        for ((member, disk), mount) in self.members.iter().zip(&self.disks).zip(&mut self.mounts) {
+            if mount.is_none() {
+                *mount = Some(disk.mount(&member.dir.join(MOUNT_POINT))?);
+            }
         }
-        cluster::launch(&mut self.members)
+        Ok(())
+    }
+
+    /// Starts the members that are stopped.
+    pub fn start(&mut self) -> Outcome {
+        self.mount()?;
+        self.members.iter_mut().filter(|member| member.pid().is_none()).try_for_each(Member::start)
     }
 
     /// Waits until a disk triggers the power cut. Fails if a member exits before that.
@@ -81,12 +101,12 @@ impl Cluster {
         }
     }
 
-    /// Cuts the power: kills all members and discards unsynced data according to `loss`.
+    /// Cuts the power: kills the supplied members and discards unsynced data according to `loss`.
     pub fn cut(&mut self, loss: Loss) {
         self.power.cut();
-        self.members.iter_mut().for_each(Member::kill);
-        self.mounts.clear();
-        for (disk, recovered) in self.disks.iter().zip(&mut self.recovered) {
+        self.members[..self.supplied].iter_mut().for_each(Member::kill);
+        self.mounts[..self.supplied].fill_with(|| None);
+        for (disk, recovered) in self.disks.iter().zip(&mut self.recovered).take(self.supplied) {
             let mut disk = disk.lock();
             disk.arm(None);
             disk.recover(loss);
@@ -111,6 +131,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        self.supplied = self.members.len();
         self.cut(Loss::All);
     }
 }

@@ -266,6 +266,16 @@ impl Disk {
         Ok(())
     }
 
+    /// Makes everything durable.
+    pub fn sync_all(&mut self) {
+        self.commit_journal();
+        for node in self.nodes.values_mut() {
+            if let Kind::File(file) = &mut node.kind {
+                file.sync();
+            }
+        }
+    }
+
     /// Simulates the restart after a power cut: only data that reached the disk remains.
     pub fn recover(&mut self, loss: Loss) {
         if loss == Loss::Some {

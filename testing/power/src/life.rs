@@ -7,6 +7,7 @@ use support::random::Rng;
 use crate::cluster::Cluster;
 use crate::disk::{Call, Loss, Moment, When};
 use crate::load::Load;
+use crate::slow_member::SlowMember;
 
 /// Candidates for a power cut: the call, part of the file name, and the approximate number of such calls per
 /// life.
@@ -52,9 +53,21 @@ impl Life {
         }
     }
 
+    /// Returns a life in which the first member is cut, after it has served long enough to get ahead of its log.
+    pub fn draw_for_slow_member(rng: &mut Rng) -> Life {
+        let time = Duration::from_millis(300 + rng.below(1_700));
+        Life { member: 0, is_early: false, time, ..Life::draw(rng, 1, 1) }
+    }
+
     /// Starts the cluster, verifies the data written before earlier power cuts, and writes until the power is
     /// cut or time is up.
-    pub async fn live(&self, cluster: &mut Cluster, load: &mut Load) -> Result<(), String> {
+    pub async fn live(
+        &self,
+        cluster: &mut Cluster,
+        load: &mut Load,
+        slow: Option<&SlowMember>,
+        rng: &mut Rng,
+    ) -> Result<(), String> {
         let members = cluster.clients();
         let disk = cluster.disks[self.member].clone();
         let arm = || disk.lock().arm(self.moment);
@@ -64,10 +77,16 @@ impl Life {
         cluster.start().map_err(|error| format!("start: {error}"))?;
         let lived = async {
             load.verify(&members).await?;
+            if let Some(slow) = slow {
+                slow.slow_down(&members, rng).await?;
+            }
             if !self.is_early {
                 arm();
             }
-            tokio::time::timeout(self.time, load.write(&members)).await.ok();
+            match slow {
+                Some(_) => tokio::time::timeout(self.time, load.write_and_observe(&members[0])).await.ok(),
+                None => tokio::time::timeout(self.time, load.write(&members)).await.ok(),
+            };
             Ok(())
         };
         tokio::select! {

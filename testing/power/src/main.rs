@@ -11,6 +11,7 @@ mod fuse;
 mod ledger;
 mod life;
 mod load;
+mod slow_member;
 
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use clap::Parser;
-use support::failure::{Outcome, ensure};
+use support::failure::{During, Outcome, ensure};
 use support::program::exit_code;
 use support::random::Rng;
 
@@ -26,6 +27,7 @@ use cluster::Cluster;
 use disk::{Behaviour, Names};
 use life::Life;
 use load::Load;
+use slow_member::SlowMember;
 
 /// Starts per cluster. Each start verifies the writes of the previous one.
 const LIVES: u32 = 9;
@@ -48,6 +50,13 @@ struct Options {
     /// Ignore this many of 1000 syncs; the run then fails unless it detects data loss
     #[arg(long, default_value_t = 0)]
     lies: u64,
+    /// Slow the first member's log, and use only that member. With an odd seed only its power is cut. Needs at least
+    /// three members, and etcdutl beside etcd
+    #[arg(long, conflicts_with = "lies")]
+    slow_member: bool,
+    /// Go's etcd, which starts from the slow member's directory after every other power cut
+    #[arg(long, requires = "slow_member")]
+    go: Option<PathBuf>,
     /// Directory for logs and the disks of a failed cluster
     #[arg(long, default_value = "target/power")]
     out: PathBuf,
@@ -60,11 +69,17 @@ async fn main() -> ExitCode {
 
 /// Tests one cluster after another until time is up or a check fails.
 async fn run(options: &Options) -> Result<(), String> {
+    ensure!(!options.slow_member || options.members.get() >= 3, "--slow-member needs at least three members");
+    // The slow disk recognises its files by their real paths.
+    let out =
+        std::fs::create_dir_all(&options.out).and_then(|()| options.out.canonicalize()).during("--out")?;
+    let slow = options.slow_member.then(|| SlowMember::new(&options.etcd, options.go.as_deref(), &out));
+    let mut slow = slow.transpose()?;
     let end = Instant::now() + Duration::from_secs(options.seconds);
     let (mut seed, mut cuts, mut writes) = (options.seed, 0, 0);
     while Instant::now() < end {
-        let folder = options.out.join(seed.to_string());
-        let tried = try_cluster(options, seed, &folder, end, &mut cuts, &mut writes).await;
+        let folder = out.join(seed.to_string());
+        let tried = try_cluster(options, seed, &folder, end, &mut cuts, &mut writes, slow.as_mut()).await;
         match tried.map_err(|error| format!("seed {seed}: {error}"))? {
             // A failure before the first cut, such as a program that does not start, is not a detected loss.
             Some(found) if options.lies > 0 && cuts > 0 => {
@@ -78,6 +93,9 @@ async fn run(options: &Options) -> Result<(), String> {
     }
     ensure!(options.lies == 0, "{cuts} power cuts with ignored syncs, but no loss was detected");
     ensure!(cuts != 0 && writes != 0, "nothing was checked: {cuts} power cuts, {writes} verified writes");
+    if let Some(slow) = slow {
+        println!("{}", slow.coverage()?);
+    }
     println!("{} clusters, {cuts} power cuts, {writes} writes, nothing lost", seed - options.seed);
     Ok(())
 }
@@ -90,6 +108,7 @@ async fn try_cluster(
     end: Instant,
     cuts: &mut u32,
     writes: &mut u64,
+    mut slow: Option<&mut SlowMember>,
 ) -> Outcome<Option<String>> {
     std::fs::create_dir_all(folder)?;
     let mut rng = Rng::new(seed);
@@ -100,17 +119,25 @@ async fn try_cluster(
     };
     let value_max = rng.weighted(&[(6, 20), (2, 5_000), (1, 400_000)]);
     println!("seed {seed}: {behaviour:?}, values to {value_max} bytes");
-    let mut cluster = Cluster::new(&options.etcd, options.members.get(), folder, behaviour, seed)?;
+    let count = options.members.get();
+    let supplied = if slow.is_some() && seed % 2 == 1 { 1 } else { count };
+    let mut cluster = Cluster::new(&options.etcd, count, supplied, folder, behaviour, seed)?;
+    slow.iter().try_for_each(|slow| slow.configure(cluster.first()))?;
     let mut load = Load::new(Rng::new(rng.draw()), value_max);
     for nth in 0..LIVES {
-        let life = Life::draw(&mut rng, nth, options.members.get());
+        let life = if slow.is_some() {
+            Life::draw_for_slow_member(&mut rng)
+        } else {
+            Life::draw(&mut rng, nth, count)
+        };
         let before = load.calls();
-        if let Err(found) = life.live(&mut cluster, &mut load).await {
+        if let Err(found) = life.live(&mut cluster, &mut load, slow.as_deref(), &mut rng).await {
             cluster.save_disks()?;
             return Ok(Some(format!("in life {nth}: {found}")));
         }
         // On a slow machine the time may be up before any write has met a power cut.
-        if Instant::now() > end && *writes + load.verified_writes() > 0 {
+        let is_covered = slow.as_ref().is_none_or(|slow| slow.coverage().is_ok());
+        if Instant::now() > end && *writes + load.verified_writes() > 0 && is_covered {
             break;
         }
         let calls = load.calls() - before;
@@ -119,6 +146,12 @@ async fn try_cluster(
         println!("  {calls} calls, power cut: {how}, {:?} lost", life.loss);
         cluster.cut(life.loss);
         *cuts += 1;
+        if let Some(slow) = &mut slow
+            && let Err(found) = slow.after_cut(&mut cluster, &mut load, nth).await
+        {
+            cluster.save_disks()?;
+            return Ok(Some(format!("after life {nth}: {found}")));
+        }
     }
     *writes += load.verified_writes();
     Ok(None)
