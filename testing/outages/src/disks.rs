@@ -33,7 +33,7 @@ fn slow_disk(site: &Site) -> Outcome {
     let mut members = cluster::<2>(site, &[])?;
     members.iter().try_for_each(|member| member.inject("slow"))?;
     for member in &mut members {
-        member.suffers(SLOW, &["data/member/wal", "iostat"])?;
+        member.suffers(SLOW, &["data/member/wal", "iostat", "unsynced-entries-in-memory"])?;
         member.wait_for_lines(1, &["slow disk", "data/member/snap"])?;
         member.repair("slow")?;
     }

@@ -22,7 +22,7 @@ use support::namespaces;
 use support::slow_disk::Library;
 use tempfile::TempDir;
 
-use self::cases::{Case, Fault};
+use self::cases::{Case, Fault, Who};
 use self::client::{Client, DEADLINE, History};
 pub use self::site::ADDRESSES;
 use self::site::Site;
@@ -35,6 +35,9 @@ pub const INSIDE: &str = "--inside";
 
 /// The load begins this long before the fault, and ends this long after it.
 const MARGIN: Duration = Duration::from_secs(1);
+
+/// A new cluster hands over less promptly, so faults of single links or packets begin this much later.
+const SETTLING: Duration = Duration::from_secs(2);
 
 /// The options of this row.
 #[derive(Default)]
@@ -146,6 +149,9 @@ fn measure(mut site: Site<'_>, case: &Case, plan: &Plan) -> Outcome<Figures> {
 /// Injects the fault, holds it and heals it, with a pause before and after.
 fn play(site: &mut Site<'_>, case: &Case, plan: &Plan, margin: Duration) -> Outcome<Played> {
     let healthy_time = plan.sick.healthy_time.filter(|_| case.fault == Fault::None);
+    if matches!(case.fault, Fault::CutLeaderFrom(Who::Follower) | Fault::LosePackets(_)) {
+        thread::sleep(plan.by_size(SETTLING, SETTLING, Duration::ZERO));
+    }
     thread::sleep(margin);
     let leader = site.cluster.leader()?;
     let status = site.cluster.members[leader].status()?;
