@@ -8,7 +8,7 @@ use crate::{Command, Failure};
 
 pub const COMMAND: Command = Command {
     name: "chaos",
-    about: "real clusters under faults, every answer checked [--minutes N] [--seed S] [--members 5|go,ours,go] [--roll go-3.6,ours] [--quota small] [--damage N] [--etcd PATH] [--short]",
+    about: "real clusters under faults, every answer checked [--minutes N] [--seed S] [--members 5|go,ours,go] [--roll go-3.6,ours] [--faults sick] [--quota small] [--damage N] [--etcd PATH] [--short]",
     run: chaos,
 };
 

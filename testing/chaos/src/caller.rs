@@ -58,6 +58,9 @@ impl Caller {
         };
         let id = self.recorder.next_operation();
         let called = self.recorder.now();
+        if self.liar.repeats(&call) {
+            send(Probe::new(client.transport()).0, &call, limit).await.ok();
+        }
         let (probe, message) = Probe::new(client.transport());
         let sent = self.liar.falsify_call(&call);
         let reply = within(limit, send(probe, sent.as_ref().unwrap_or(&call), limit), &message).await;

@@ -10,7 +10,7 @@ use crate::history::{self, Notice, Record, Wait};
 use crate::lease_bound::Promise;
 use crate::linearizable::{self, Replay};
 use crate::operation::Operation;
-use crate::{damage, go_faults, hash_check, quota, watch_check};
+use crate::{applied_once, damage, go_faults, hash_check, quota, watch_check};
 
 /// The findings, and counters that show how much was checked.
 #[derive(Default)]
@@ -55,6 +55,7 @@ pub fn all(records: &[Record], promise: Promise) -> Checked {
     let mut findings: Vec<Finding> = records.iter().filter_map(seen).collect();
     findings.extend(hash_check::check(records));
     findings.extend(evidence.disagreements());
+    findings.extend(applied_once::check(&operations, &evidence));
     let verdict = linearizable::check(&operations, &evidence, promise);
     findings.extend(verdict.findings);
     for watch in watches.values() {

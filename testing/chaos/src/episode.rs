@@ -23,8 +23,9 @@ use crate::memory::Memory;
 use crate::operation::{Micros, Revision, Span};
 use crate::options::Quota;
 use crate::quota::Filler;
+use crate::remedies::Remedies;
 use crate::rolling;
-use crate::schedule::{Capabilities, Schedule, Turn};
+use crate::schedule::{Capabilities, Schedule, Selection, Turn};
 use crate::watcher::{WatchSpec, Watcher};
 
 /// Time limit for a new cluster to elect a leader.
@@ -41,6 +42,7 @@ const POLL: Duration = Duration::from_millis(50);
 pub struct Plan {
     pub setup: Setup,
     pub course: Course,
+    pub selection: Selection,
     pub clients_per_member: usize,
     pub lie: Option<Lie>,
     pub folder: PathBuf,
@@ -68,6 +70,7 @@ pub async fn run(plan: Plan, stop: watch::Receiver<bool>) -> Outcome<Vec<Record>
         setting: plan.setting.clone(),
     }));
     let capabilities = Capabilities {
+        selection: plan.selection,
         has_proxy: plan.setup.with_proxy,
         has_disks: plan.setup.programs.iter().any(|program| program.uses_libc),
     };
@@ -197,11 +200,18 @@ impl Run {
     ) -> Outcome<State> {
         let mut schedule = Schedule::new(self.seed, capabilities);
         let mut injector = Injector::new(self.seed, &self.cluster, &self.memory, stop.clone());
-        let end = Instant::now() + time;
+        let (end, mut remedies) = (Instant::now() + time, Remedies::default());
+        let counts_remedies = capabilities.selection == Selection::Sick;
         while Instant::now() < end {
             if self.turn(&mut injector, &schedule.next_turn()).await? == State::Lost {
                 return Ok(State::Lost);
             }
+            if counts_remedies {
+                remedies.sample(&self.cluster);
+            }
+        }
+        if counts_remedies {
+            println!("  {}", remedies.summary());
         }
         Ok(State::Serving)
     }

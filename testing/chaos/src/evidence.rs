@@ -52,6 +52,11 @@ impl Evidence {
         self.received.get(&revision).map_or(&[], Vec::as_slice)
     }
 
+    /// Returns the events of all revisions in order, as the first watcher of each revision received them.
+    pub fn events(&self) -> impl Iterator<Item = &Event> {
+        self.received.values().filter_map(|variants| variants.first()).flatten()
+    }
+
     /// Returns whether some watcher received exactly these events, or no watcher reached the revision.
     pub fn allows(&self, revision: Revision, events: &[Event]) -> bool {
         let variants = self.at(revision);

@@ -116,6 +116,17 @@ impl Injector {
                 self.slow_links(rule, hold).await?;
                 Ok(format!("{rule:?} for {} ms", hold.as_millis()))
             }
+            Fault::PacketLoss { who, percent, is_both_ways } => {
+                let slot = self.find(*who).await;
+                let others = cluster.members().into_iter().filter(|other| *other != slot);
+                let mut links: Vec<_> = others.map(|other| (slot, other)).collect();
+                if *is_both_ways {
+                    links.extend(links.clone().into_iter().map(|(from, to)| (to, from)));
+                }
+                self.lose_packets(&links, *percent, hold).await?;
+                Ok(format!("{percent} % on {links:?}, for {} ms", hold.as_millis()))
+            }
+            Fault::SlowSurvivor { disk } => self.slow_survivor(*disk, hold).await,
             Fault::SlowDisk { who, disk } => {
                 let slot = self.find_with_disk(*who).await;
                 let is_played = cluster.set_disk(slot, *disk)?;
@@ -294,6 +305,28 @@ impl Injector {
         self.hold_with_random_kill(hold).await?;
         proxy.clear();
         Ok(())
+    }
+
+    async fn lose_packets(&mut self, links: &[(usize, usize)], percent: u32, hold: Duration) -> Outcome {
+        block_in_place(|| {
+            links.iter().try_for_each(|&(from, to)| machine(from).lose_packets(&machine(to), percent))
+        })?;
+        self.hold_with_random_kill(hold).await?;
+        block_in_place(|| links.iter().try_for_each(|&(_, to)| machine(to).receive_all_packets()))
+    }
+
+    /// Lets a follower's log fall behind, pauses the leader, and at last kills that follower with its unsynced entries.
+    async fn slow_survivor(&mut self, disk: Disk, hold: Duration) -> Outcome<String> {
+        let cluster = Arc::clone(&self.cluster);
+        let slow = self.find_with_disk(Who::Follower).await;
+        cluster.set_disk(slow, disk)?;
+        self.hold(hold / 2).await;
+        let leader = self.find(Who::Leader).await;
+        cluster.signal(leader, Signal::STOP)?;
+        self.hold(hold / 2).await;
+        cluster.kill(slow).await?;
+        cluster.signal(leader, Signal::CONT)?;
+        Ok(format!("member {slow} slow for {} ms, leader {leader} paused for half of it", hold.as_millis()))
     }
 
     /// Fills a member's disk. The member may exit or keep running, but must work after a restart with free

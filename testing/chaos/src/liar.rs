@@ -11,6 +11,8 @@ pub enum Lie {
     StaleReads,
     /// One put is recorded as acknowledged but never sent.
     LosePut,
+    /// One put is sent twice, and recorded once.
+    RepeatPut,
     /// One watch event is dropped.
     DropEvent,
     /// One watch event is duplicated.
@@ -53,6 +55,12 @@ impl Liar {
             }
             _ => None,
         }
+    }
+
+    /// Returns whether to send `call` once more than is recorded.
+    pub fn repeats(&self, call: &Call) -> bool {
+        matches!((self.lie, call), (Some(Lie::RepeatPut), Call::Put(put)) if !put.ignore_value && put.lease == 0)
+            && self.puts.fetch_add(1, Ordering::SeqCst) == VICTIM
     }
 
     pub fn falsify_outcome(&self, call: &Call, outcome: &mut Outcome) {

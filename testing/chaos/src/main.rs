@@ -3,6 +3,7 @@
 //! See the README beside this crate. `cargo xtask chaos` builds the binaries and calls this program.
 
 mod addresses;
+mod applied_once;
 mod availability;
 mod cache;
 mod caller;
@@ -33,6 +34,7 @@ mod probe;
 mod proxy;
 mod quota;
 mod real_time;
+mod remedies;
 mod report;
 mod rolling;
 mod sandbox;
@@ -62,6 +64,7 @@ use crate::episode::{Course, Plan};
 use crate::history::Record;
 use crate::lease_bound::Promise;
 use crate::options::{Episode, KINDS, Links, Options, Quota};
+use crate::schedule::Selection;
 
 /// Time limit for an episode's remaining tasks to end.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(10);
@@ -170,6 +173,7 @@ fn run_episode(
             true => Course::Faults(episode.time),
             false => Course::Roll(options.roll.clone()),
         },
+        selection: options.faults,
         clients_per_member: options.clients,
         lie: options.lie,
         folder: folder.clone(),
@@ -231,6 +235,9 @@ fn repeat_command(options: &Options, episode: &Episode) -> String {
     }
     if episode.quota == Quota::Small {
         words += " --quota small";
+    }
+    if options.faults == Selection::Sick {
+        words += " --faults sick";
     }
     if options.on_disk {
         words += " --on-disk";

@@ -147,7 +147,7 @@ pub struct Txn {
 }
 
 impl Txn {
-    fn steps(&self) -> impl Iterator<Item = &Step> {
+    pub fn steps(&self) -> impl Iterator<Item = &Step> {
         self.success.iter().chain(&self.failure)
     }
 

@@ -12,6 +12,7 @@ use support::failure::{During, Outcome, ensure, fail};
 use crate::cluster::Program;
 use crate::lease_bound::Promise;
 use crate::liar::Lie;
+use crate::schedule::Selection;
 
 /// The kinds of member. The flag `--KIND PATH` names the binary of each.
 pub const KINDS: [&str; 4] = ["go", Program::GO_3_6, "ours", "released"];
@@ -54,10 +55,13 @@ pub struct Options {
     /// Instead of faults, damage the files of Kelson's members this many times; needs etcdutl beside etcd
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["roll_kinds", "quota"], value_parser = clap::value_parser!(u16).range(1..))]
     damage: Option<u16>,
+    /// The faults to inject
+    #[arg(long, default_value = "all", conflicts_with_all = ["roll_kinds", "damage"])]
+    pub faults: Selection,
     /// Clients per member
     #[arg(long, default_value_t = Options::CLIENTS)]
     pub clients: usize,
-    /// Proxied links can be slowed (default: alternating)
+    /// Proxied links can be slowed, and direct ones can lose packets (default: alternating)
     #[arg(long)]
     pub links: Option<Links>,
     /// A small quota fills the store repeatedly, and needs Kelson on all members (default: small in one of three

@@ -51,6 +51,7 @@ pub fn pairs(shape: Shape, members: &[usize], leader: usize, rng: &mut Rng) -> V
     let minority = (members.len() - 1) / 2;
     match shape {
         Shape::LeaderAlone | Shape::Flapping => both(&[leader], &others),
+        Shape::OneLink => both(&[leader], &others[..1]),
         Shape::LeaderMute => others.iter().map(|other| (leader, *other)).collect(),
         Shape::LeaderDeaf => others.iter().map(|other| (*other, leader)).collect(),
         Shape::LeaderInMinority => {
@@ -100,6 +101,9 @@ mod tests {
         assert_eq!(cut(Shape::LeaderMute, 3), [(1, 0), (1, 2)]);
         assert_eq!(cut(Shape::LeaderDeaf, 3), [(0, 1), (2, 1)]);
         assert_eq!(cut(Shape::Shattered, 3).len(), 6);
+        assert!(
+            matches!(cut(Shape::OneLink, 5)[..], [(a, b), (c, d)] if (a, b) == (d, c) && [a, b].contains(&1))
+        );
         // Two of five are a minority: 2 x 3 pairs in both directions.
         for shape in [Shape::LeaderInMinority, Shape::LeaderInMajority, Shape::LeaderAlone] {
             let expected = if shape == Shape::LeaderAlone { 8 } else { 12 };

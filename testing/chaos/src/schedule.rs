@@ -8,6 +8,9 @@ use support::slow_disk::Disk;
 
 use crate::cluster::Program;
 
+/// Trouble on a link delays a hand-over for up to 10 s. The sick selection waits that out before a fault of the network.
+const CALM: Duration = Duration::from_secs(10);
+
 /// The target of a fault. The leader is looked up when the fault is injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Who {
@@ -30,6 +33,8 @@ pub enum Shape {
     LeaderDeaf,
     /// Two disconnected sides, and one member that reaches both.
     Bridge,
+    /// The leader and one follower are disconnected, and all other links work.
+    OneLink,
     /// The leader is repeatedly isolated and reconnected.
     Flapping,
 }
@@ -54,6 +59,16 @@ pub enum Fault {
     SlowLinks {
         late: Option<Duration>,
         bytes_per_sec: u64,
+    },
+    /// Loses a share of the packets that the target sends to other members, and perhaps of those that it receives.
+    PacketLoss {
+        who: Who,
+        percent: u32,
+        is_both_ways: bool,
+    },
+    /// Slows a follower's syncs. Halfway, the leader is paused, so that this follower is needed for a quorum.
+    SlowSurvivor {
+        disk: Disk,
     },
     SlowDisk {
         who: Who,
@@ -85,6 +100,22 @@ pub enum Fault {
 }
 
 impl Fault {
+    /// Returns whether the fault hits one machine, and its clients should hardly notice.
+    fn is_sickness(&self) -> bool {
+        matches!(
+            self,
+            Fault::Kill { who: Who::Leader }
+                | Fault::Pause { who: Who::Leader }
+                | Fault::Partition {
+                    shape: Shape::LeaderAlone | Shape::LeaderDeaf | Shape::LeaderMute | Shape::OneLink,
+                    ..
+                }
+                | Fault::PacketLoss { who: Who::Leader, .. }
+                | Fault::SlowDisk { .. }
+                | Fault::SlowSurvivor { .. }
+        )
+    }
+
     /// Returns the name that groups this fault in the availability table.
     pub fn kind(&self) -> String {
         let who = |who: &Who| if *who == Who::Leader { "leader" } else { "follower" };
@@ -95,6 +126,8 @@ impl Fault {
             Fault::Unplug { who: whom, .. } => format!("unplug {}", who(whom)),
             Fault::Partition { shape, .. } => format!("partition: {}", shape.name()),
             Fault::SlowLinks { .. } => "slow links".to_owned(),
+            Fault::PacketLoss { who: whom, .. } => format!("packet loss of {}", who(whom)),
+            Fault::SlowSurvivor { .. } => "slow survivor".to_owned(),
             Fault::SlowDisk { who: whom, .. } => format!("slow disk of {}", who(whom)),
             Fault::FullDisk { who: whom } => format!("full disk of {}", who(whom)),
             Fault::RestartAll => "restart all".to_owned(),
@@ -118,6 +151,7 @@ impl Shape {
             Shape::LeaderMute => "leader mute",
             Shape::LeaderDeaf => "leader deaf",
             Shape::Bridge => "bridge",
+            Shape::OneLink => "one link",
             Shape::Flapping => "flapping",
         }
     }
@@ -131,9 +165,19 @@ pub struct Turn {
     pub hold: Duration,
 }
 
+/// The faults from which a run draws.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Selection {
+    All,
+    /// One sick machine: a slow disk, a lost leader, a cut link or packet loss
+    Sick,
+}
+
 /// The optional faults that a cluster supports.
 #[derive(Clone, Copy, Debug)]
 pub struct Capabilities {
+    pub selection: Selection,
+    /// Proxied links can be slowed, and direct ones can lose packets.
     pub has_proxy: bool,
     /// Whether any member supports disk faults.
     pub has_disks: bool,
@@ -154,16 +198,24 @@ impl Schedule {
     pub fn next_turn(&mut self) -> Turn {
         if self.deck.is_empty() {
             self.deck = self.all();
+            self.deck.retain(|fault| self.capabilities.selection == Selection::All || fault.is_sickness());
         }
         let index = self.rng.index(self.deck.len());
         let fault = self.deck.swap_remove(index);
-        let quiet = self.milliseconds(700, 2_500);
+        let is_of_network =
+            matches!(fault, Fault::Partition { shape: Shape::OneLink, .. } | Fault::PacketLoss { .. });
+        let needs_calm = is_of_network && self.capabilities.selection == Selection::Sick;
+        let quiet = self.milliseconds(700, 2_500) + if needs_calm { CALM } else { Duration::ZERO };
         let hold = match &fault {
             // Shorter and longer than the election timeout of a second.
             Fault::Pause { .. } if self.rng.chance(400) => self.milliseconds(200, 900),
             Fault::Kill { .. } if self.rng.chance(400) => Duration::ZERO,
             Fault::FarBehind | Fault::Replace { .. } | Fault::MoveLeader => Duration::ZERO,
             Fault::RestartAll | Fault::RestartEach => Duration::ZERO,
+            // Long enough for the members to work around the fault, and to serve that way.
+            _ if is_of_network || matches!(fault, Fault::SlowSurvivor { .. }) => {
+                self.milliseconds(5_000, 8_000)
+            }
             _ => self.milliseconds(1_500, 7_000),
         };
         Turn { quiet, fault, hold }
@@ -196,6 +248,7 @@ impl Schedule {
             Shape::LeaderMute,
             Shape::LeaderDeaf,
             Shape::Bridge,
+            Shape::OneLink,
             Shape::Flapping,
         ] {
             faults.push(Fault::Partition { shape, how: rng.pick(&[Cut::Silent, Cut::Refused]) });
@@ -204,6 +257,14 @@ impl Schedule {
             let late = Duration::from_millis(20 + rng.below(180));
             faults.push(Fault::SlowLinks { late: Some(late), bytes_per_sec: 0 });
             faults.push(Fault::SlowLinks { late: None, bytes_per_sec: 20_000 + rng.below(100_000) });
+        } else {
+            for who in both {
+                faults.push(Fault::PacketLoss {
+                    who,
+                    percent: rng.pick(&[5, 20, 20, 40]),
+                    is_both_ways: rng.one_in(2),
+                });
+            }
         }
         if self.capabilities.has_disks {
             for who in both {
@@ -215,6 +276,7 @@ impl Schedule {
                 });
                 faults.push(Fault::FullDisk { who });
             }
+            faults.push(Fault::SlowSurvivor { disk: Disk { wal_sync_delay_ms: 400, ..Disk::default() } });
         }
         faults
     }
@@ -228,24 +290,42 @@ mod tests {
 
     #[test]
     fn a_seed_repeats_and_every_kind_comes_before_any_comes_again() {
-        let capabilities = Capabilities { has_proxy: true, has_disks: true };
+        let capabilities = Capabilities { selection: Selection::All, has_proxy: true, has_disks: true };
         let deal = |seed| {
             let mut schedule = Schedule::new(seed, capabilities);
-            (0..27).map(|_| schedule.next_turn()).collect::<Vec<_>>()
+            (0..29).map(|_| schedule.next_turn()).collect::<Vec<_>>()
         };
         assert_eq!(deal(7), deal(7));
         assert_ne!(deal(7), deal(8));
         let kinds: BTreeSet<String> = deal(7).iter().map(|turn| turn.fault.kind()).collect();
-        assert_eq!(kinds.len(), 26, "slow links come late and narrow: {kinds:?}");
+        assert_eq!(kinds.len(), 28, "slow links come late and narrow: {kinds:?}");
+    }
+
+    #[test]
+    fn the_sick_selection_has_each_fault_of_one_machine() {
+        let mut schedule =
+            Schedule::new(1, Capabilities { selection: Selection::Sick, has_proxy: false, has_disks: true });
+        let kinds: BTreeSet<String> = (0..30).map(|_| schedule.next_turn().fault.kind()).collect();
+        assert_eq!(kinds.len(), 10, "{kinds:?}");
+        assert!(
+            kinds.contains("packet loss of leader") && kinds.contains("partition: one link"),
+            "{kinds:?}"
+        );
     }
 
     #[test]
     fn unsupported_faults_are_not_scheduled() {
-        let mut schedule = Schedule::new(1, Capabilities { has_proxy: false, has_disks: false });
+        let mut schedule =
+            Schedule::new(1, Capabilities { selection: Selection::All, has_proxy: false, has_disks: false });
         for _ in 0..100 {
             let fault = schedule.next_turn().fault;
-            let needs_more =
-                matches!(fault, Fault::SlowLinks { .. } | Fault::SlowDisk { .. } | Fault::FullDisk { .. });
+            let needs_more = matches!(
+                fault,
+                Fault::SlowLinks { .. }
+                    | Fault::SlowDisk { .. }
+                    | Fault::FullDisk { .. }
+                    | Fault::SlowSurvivor { .. }
+            );
             assert!(!needs_more, "{fault:?}");
         }
     }
