@@ -100,6 +100,11 @@ impl Links {
         self.links.get(&leader).is_some_and(|link| link.term_sought() == term && is_recent(link))
     }
 
+    /// Returns whether `peer` has reported that it cannot lead. A member of etcd never does.
+    pub fn is_unfit(&self, peer: NodeId) -> bool {
+        self.links.get(&peer).is_some_and(|link| link.report.is_some() && !link.is_peer_fit())
+    }
+
     /// Returns whether a report of `peer` has arrived after `time`.
     pub fn is_heard_after(&self, peer: NodeId, time: Duration) -> bool {
         self.links.get(&peer).is_some_and(|link| link.heard > time)

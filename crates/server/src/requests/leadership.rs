@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use membership::MemberId;
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::error::Error;
@@ -157,17 +158,20 @@ impl Server {
         }
     }
 
-    /// Tries to transfer leadership to the voter that has been connected the longest.
+    /// Tries to transfer leadership to the voter that has been connected the longest. Prefers those that are fit to lead.
     async fn hand_over_within(&self, limit: Duration) {
         if !self.is_leader() {
             return;
         }
+        let (reply, answer) = oneshot::channel();
+        self.shared.consensus.to_raft.send(RaftInput::AskUnfit(reply)).ok();
+        let unfit = timeout(limit, answer).await.ok().and_then(Result::ok).unwrap_or_default();
         let cluster = self.cluster();
         let others =
             cluster.members().filter(|member| member.id != self.shared.local.member_id && !member.is_learner);
         let longest = others
             .filter_map(|member| Some((self.shared.local.network.active_for(member.id)?, member.id)))
-            .max_by_key(|(active, _)| *active);
+            .max_by_key(|(active, id)| (!unfit.contains(id), *active));
         let Some((_, to)) = longest else { return };
         if !self.reaches_quorum() {
             return tracing::info!(

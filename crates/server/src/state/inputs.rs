@@ -80,6 +80,8 @@ pub enum RaftInput {
         reply: oneshot::Sender<Option<Matched>>,
     },
     AskStatus(oneshot::Sender<raft::Status>),
+    /// Query the peers that would make a poor leader now, because of their disk or their state.
+    AskUnfit(oneshot::Sender<Vec<MemberId>>),
     /// Transfer leadership to the given member.
     TransferLeader(MemberId),
     /// Advance raft by this many ticks: see `--initial-election-tick-advance`.

@@ -100,6 +100,17 @@ async fn a_leader_with_a_stalled_log_serves_and_hands_over_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leader_that_stops_does_not_hand_over_to_a_stalled_member() {
+    for (stalled, healthy) in [(B, X), (X, B)] {
+        let mut script = cluster().await;
+        script.stall_log(stalled);
+        script.write_many(A, 40).await;
+        script.run(script.server(A).hand_over()).await;
+        assert!(script.leads(healthy));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_write_through_a_survivor_fails_when_the_leader_does() {
     let faults: [fn(&mut Script); 3] = [|it| it.pause(A), |it| it.connect(&[&[B, X]]), |it| it.stop(A)];
     for fault in faults {

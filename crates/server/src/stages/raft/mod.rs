@@ -248,6 +248,11 @@ impl RaftStage {
             RaftInput::AskStatus(reply) => {
                 reply.send(self.node.status()).ok();
             }
+            RaftInput::AskUnfit(reply) => {
+                reply
+                    .send(self.links.peers().filter(|id| self.links.is_unfit(*id)).map(MemberId).collect())
+                    .ok();
+            }
             RaftInput::TransferLeader(to) => self.node.transfer_leader(to.0),
             RaftInput::AdvanceTicks(ticks) => (0..ticks).for_each(|_| self.node.tick()),
             RaftInput::Trust(id) => self.trusted.iter_mut().for_each(|trusted| _ = trusted.insert(id)),
