@@ -6,7 +6,7 @@ use std::time::Duration;
 use auth::SIMPLE_TOKEN_TTL;
 use auth::password::Cost;
 use golang::resolve::are_same_urls;
-use membership::{Machine, Member};
+use membership::{Machine, Member, MemberId};
 
 use crate::network::RemoteCluster;
 use crate::state::tokens::TokenKind;
@@ -144,10 +144,22 @@ impl Config {
         (!is_replaced).then_some((answer, started))
     }
 
-    /// Returns whether the peers that gave these `answers` expect a new member at this member's URLs.
-    pub(crate) fn is_expected_as_new(&self, answers: &[RemoteCluster]) -> bool {
+    /// Returns whether the peers that gave these `answers` expect a new member at this member's URLs, in place of `id`,
+    /// which was one of `members`.
+    pub(crate) fn is_expected_as_new(
+        &self,
+        id: MemberId,
+        members: &[Member],
+        answers: &[RemoteCluster],
+    ) -> bool {
+        // A peer that expects the same id has founded the cluster anew. It may just have lost its own directory, so
+        // such peers count only if they are a majority together with this member.
+        let founders = answers.iter().filter(|answer| answer.members.iter().any(|it| it.id == id)).count();
+        let voters = members.iter().filter(|member| !member.is_learner).count();
+        let is_replaced =
+            |answer: &RemoteCluster| self.find_own(&answer.members).is_some_and(|it| it.id != id);
         self.find_remembered(answers).is_none()
-            && answers.iter().any(|answer| self.find_own(&answer.members).is_some())
+            && (answers.iter().any(is_replaced) || (founders > 0 && 2 * (founders + 1) > voters))
     }
 
     /// Returns etcd's defaults for a single-member cluster.
@@ -229,5 +241,33 @@ impl Config {
             bytes if bytes < 0 => None,
             bytes => Some(bytes),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peers_that_found_the_cluster_anew_count_only_as_a_majority() {
+        let config = Config::single("m", "/data".into());
+        let member = |id| Member {
+            id: MemberId(id),
+            peer_urls: config.initial_advertise_peer_urls.clone(),
+            is_learner: false,
+            attributes: Default::default(),
+        };
+        let is_expected = |voters, listed_as, peers| {
+            let answer =
+                RemoteCluster { cluster_id: membership::ClusterId(1), members: vec![member(listed_as)] };
+            config.is_expected_as_new(
+                MemberId(1),
+                &Vec::from_iter((1..=voters).map(member)),
+                &vec![answer; peers],
+            )
+        };
+        assert!(is_expected(3, 1, 1) && is_expected(5, 1, 2));
+        assert!(!is_expected(5, 1, 1) && !is_expected(3, 1, 0));
+        assert!(is_expected(5, 9, 1), "one peer shows that the member was replaced");
     }
 }

@@ -88,7 +88,7 @@ impl Dir<'_> {
         marker.step == Step::Silent
             && !marker.holds_data
             && !self.has_log()
-            && self.config.is_expected_as_new(&self.ask_each(&urls))
+            && self.config.is_expected_as_new(marker.member_id, &marker.members, &self.ask_each(&urls))
     }
 
     fn has_log(&self) -> bool {

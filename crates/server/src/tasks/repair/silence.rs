@@ -72,7 +72,9 @@ impl Repairer {
             let leader = first.map(|first| MemberId(first.leader));
             if local.repair.is_hollow() {
                 let answers = self.update_members(marker, leader).await;
-                if !marker.holds_data && local.config.is_expected_as_new(&answers) {
+                if !marker.holds_data
+                    && local.config.is_expected_as_new(marker.member_id, &marker.members, &answers)
+                {
                     return self.start_afresh(marker).await;
                 }
             }

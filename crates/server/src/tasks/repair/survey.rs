@@ -120,7 +120,10 @@ impl Repairer {
             for member in answer.members.iter().filter(|member| member.id != local.member_id) {
                 local.network.set_peer(member.id, &member.peer_urls);
             }
-            marker.members.clone_from(&answer.members);
+            // A peer that does not remember this member may have lost its directory too, and knows only the founders.
+            if marker.holds_data || local.config.find_remembered(std::slice::from_ref(answer)).is_some() {
+                marker.members.clone_from(&answer.members);
+            }
         }
         answers
     }
