@@ -1,6 +1,7 @@
 //! Calls of the Maintenance service. Those that take an endpoint open their own connection to that member.
 
 use proto::etcdserverpb::*;
+use proto::kelsonpb::{UsageReport, UsageRequest};
 use tonic::{Code, Status, Streaming};
 
 use crate::call::{calls, to_go_status};
@@ -24,6 +25,12 @@ impl Client {
     pub async fn hash_kv(&self, endpoint: &str, revision: i64) -> Result<HashKvResponse, Error> {
         let member = self.dial(endpoint)?;
         member.unary("/etcdserverpb.Maintenance/HashKV", Repeat::Harmless, HashKvRequest { revision }).await
+    }
+
+    /// Returns what fills the member's store. Go's etcd answers with `Unimplemented`.
+    pub async fn usage(&self, endpoint: &str) -> Result<UsageReport, Error> {
+        let member = self.dial(endpoint)?;
+        member.unary("/kelsonpb.Usage/Report", Repeat::OnlyUnsent, UsageRequest {}).await
     }
 
     pub async fn defragment(&self, endpoint: &str) -> Result<DefragmentResponse, Error> {

@@ -35,6 +35,8 @@ package!(/// The Lock service.
     v3lockpb, "v3lockpb");
 package!(/// The Election service.
     v3electionpb, "v3electionpb");
+package!(/// The calls that only Kelson has.
+    kelsonpb, "kelsonpb");
 package!(/// Raft messages and entries.
     raftpb, "raftpb");
 package!(/// Records of the write-ahead log.

@@ -8,7 +8,7 @@ use std::path::Path;
 use prost::Message as _;
 use protox::prost_reflect::prost_types::FileDescriptorSet;
 
-const FILES: [&str; 13] = [
+const FILES: [&str; 14] = [
     "kv.proto",
     "auth.proto",
     "rpc.proto",
@@ -22,6 +22,7 @@ const FILES: [&str; 13] = [
     "wal.proto",
     "snap.proto",
     "trace.proto",
+    "usage.proto",
 ];
 
 /// Rewrites outdated files and then fails, so the second run passes.

@@ -21,12 +21,14 @@ mod frequent;
 mod groups;
 mod hot_keys;
 mod object;
+mod place;
 mod report;
 mod sample;
 mod tracker;
 mod walk;
 mod writers;
 
+pub use place::Place;
 pub use report::{Figures, Ranking, Report};
 pub use tracker::Tracker;
 pub use walk::Pause;

@@ -44,7 +44,7 @@ const CORES: [&str; 14] = [
 
 /// A crate may depend on crates of a lower rank, and cores may depend on each other. Every shipped crate must
 /// be listed here. Crates that are not shipped may depend on all of them.
-const RANKS: [(&str, u32); 28] = [
+const RANKS: [(&str, u32); 29] = [
     ("golang", 0),
     ("proto", 0),
     ("disk", 0),
@@ -65,6 +65,7 @@ const RANKS: [(&str, u32); 28] = [
     ("cobra", 1),
     ("transport", 2),
     ("jwt", 2),
+    ("top", 2),
     ("settings", 3),
     ("client", 3),
     ("server", 3),

@@ -12,7 +12,7 @@ use super::status::Code;
 use crate::config::MetricsLevel;
 
 /// Compat: the series of these services appear with a method's first call. All others exist from the start.
-const LAZY_SERVICES: [&str; 2] = ["v3lockpb.Lock", "v3electionpb.Election"];
+const LAZY_SERVICES: [&str; 3] = ["v3lockpb.Lock", "v3electionpb.Election", "kelsonpb.Usage"];
 
 /// Series of one method.
 #[derive(Debug)]

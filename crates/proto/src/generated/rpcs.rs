@@ -48,6 +48,7 @@ Rpc { service: "v3electionpb.Election", name: "Proclaim", path: "/v3electionpb.E
 Rpc { service: "v3electionpb.Election", name: "Leader", path: "/v3electionpb.Election/Leader", kind: Kind::Unary },
 Rpc { service: "v3electionpb.Election", name: "Observe", path: "/v3electionpb.Election/Observe", kind: Kind::ServerStream },
 Rpc { service: "v3electionpb.Election", name: "Resign", path: "/v3electionpb.Election/Resign", kind: Kind::Unary },
+Rpc { service: "kelsonpb.Usage", name: "Report", path: "/kelsonpb.Usage/Report", kind: Kind::Unary },
 Rpc { service: "grpc.health.v1.Health", name: "Check", path: "/grpc.health.v1.Health/Check", kind: Kind::Unary },
 Rpc { service: "grpc.health.v1.Health", name: "List", path: "/grpc.health.v1.Health/List", kind: Kind::Unary },
 Rpc { service: "grpc.health.v1.Health", name: "Watch", path: "/grpc.health.v1.Health/Watch", kind: Kind::ServerStream },

@@ -1,0 +1,1 @@
+//! Shows what fills a store.
