@@ -251,6 +251,18 @@ pub enum BackendInput {
     Stop,
 }
 
+impl BackendInput {
+    /// Returns whether the input only serves a caller that no longer waits.
+    pub fn is_abandoned(&self) -> bool {
+        match self {
+            BackendInput::AwaitCompaction(done) => done.is_closed(),
+            BackendInput::Hash(done) => done.is_closed(),
+            BackendInput::Snapshot(done) => done.is_closed(),
+            _ => false,
+        }
+    }
+}
+
 /// Carries the result of a defragmentation to its caller.
 pub type DefragReply = oneshot::Sender<Result<(), Error>>;
 

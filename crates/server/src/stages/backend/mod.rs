@@ -229,6 +229,8 @@ impl BackendStage {
         let stops = matches!(input, Some(BackendInput::Stop));
         if let Some(input) = input.filter(|_| !stops) {
             let applied = self.waiting.iter().map(|batch| batch.applied.index).max().unwrap_or_default();
+            // While the log hangs, callers give up and try again without end.
+            self.held.retain(|(_, input)| !input.is_abandoned());
             self.held.push_back((applied, input));
         }
         while let Some((_, input)) =
