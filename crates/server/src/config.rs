@@ -145,7 +145,7 @@ impl Config {
     }
 
     /// Returns whether the peers that gave these `answers` expect a new member at this member's URLs, in place of `id`,
-    /// which was one of `members`.
+    /// which was one of `members`. Each peer must have given at most one answer.
     pub(crate) fn is_expected_as_new(
         &self,
         id: MemberId,

@@ -84,11 +84,11 @@ impl Dir<'_> {
             return true;
         }
         let others = marker.members.iter().filter(|member| member.id != marker.member_id);
-        let urls: Vec<&String> = others.flat_map(|member| &member.peer_urls).collect();
+        let answers = others.filter_map(|member| self.ask_each(&Vec::from_iter(&member.peer_urls)).pop());
         marker.step == Step::Silent
             && !marker.holds_data
             && !self.has_log()
-            && self.config.is_expected_as_new(marker.member_id, &marker.members, &self.ask_each(&urls))
+            && self.config.is_expected_as_new(marker.member_id, &marker.members, &answers.collect::<Vec<_>>())
     }
 
     fn has_log(&self) -> bool {

@@ -1,6 +1,6 @@
 //! Asks the other members who belongs to the cluster, and which of them can vote.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use membership::{Member, MemberId};
@@ -103,13 +103,18 @@ impl Repairer {
         let known = marker.members.iter().map(|member| (member.id, member.peer_urls.clone()));
         let peers = known.chain(local.repair.callers()).filter(|(id, _)| *id != local.member_id);
         // The leader's list is the newest, so its answer comes first.
-        let urls: BTreeSet<(bool, String)> =
-            peers.flat_map(|(id, urls)| urls.into_iter().map(move |url| (Some(id) != leader, url))).collect();
-        let asked: Vec<_> =
-            urls.iter().map(|(_, url)| local.network.ask_members(url, self.ask_limit())).collect();
-        let mut answers = Vec::new();
-        for answer in asked {
-            answers.extend(answer.await.ok().filter(|answer| !answer.members.is_empty()));
+        let urls: BTreeMap<(bool, String), MemberId> = peers
+            .flat_map(|(id, urls)| urls.into_iter().map(move |url| ((Some(id) != leader, url), id)))
+            .collect();
+        let asked: Vec<_> = urls
+            .iter()
+            .map(|((_, url), id)| (id, local.network.ask_members(url, self.ask_limit())))
+            .collect();
+        let (mut answers, mut answered) = (Vec::new(), BTreeSet::new());
+        for (id, answer) in asked {
+            // A peer with several URLs counts once.
+            answers
+                .extend(answer.await.ok().filter(|answer| !answer.members.is_empty() && answered.insert(id)));
         }
         let lists_this_member = |answer: &&RemoteCluster| {
             answer.cluster_id == local.cluster_id
