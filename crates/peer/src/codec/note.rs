@@ -71,6 +71,24 @@ mod tests {
     }
 
     #[test]
+    fn no_damage_to_a_report_causes_a_panic() {
+        let second = Duration::from_secs(1);
+        let report = Links::new(1, second).report(second, Standing { term_sought: Term(4), can_lead: true });
+        let whole = [&wrap(Note::Report(report)).context[..], &[0xff; 64]].concat();
+        let mut decoded = 0;
+        for (len, at) in (1..=whole.len()).flat_map(|len| (0..len).map(move |at| (len, at))) {
+            for byte in [0, 1, 0x80, 0xff] {
+                let mut context = whole[..len].to_vec();
+                context[at] = byte;
+                decoded += usize::from(
+                    unwrap(Message { context: context.into(), ..Message::link_heartbeat() }).is_some(),
+                );
+            }
+        }
+        assert!(decoded > 0, "the damaged notes reach the report's decoder");
+    }
+
+    #[test]
     fn unknown_and_malformed_notes_are_skipped() {
         for context in [&[3, 1][..], &[PROPOSAL], &[REPORT, 0xff]] {
             let message = Message { context: context.to_vec().into(), ..Message::link_heartbeat() };

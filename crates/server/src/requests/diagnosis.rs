@@ -201,7 +201,7 @@ impl Server {
                         --data-dir or --wal-dir to a faster one"
             .to_owned();
         if self.is_leader() && !self.shared.consensus.is_alone() {
-            help += "; meanwhile let another member lead: etcdctl move-leader ID";
+            help += "; meanwhile let another member lead: etcdctl move-leader ID, with its ID from etcdctl member list";
         }
         let limit = duration::format(self.config().heartbeat_interval);
         let condition = Condition::new(ConditionKind::SlowDisk, "slow disk", help)
