@@ -78,7 +78,7 @@ impl Services {
             success: vec![operation(Request::RequestPut(put))],
             failure: vec![operation(Request::RequestRange(get))],
         };
-        let (revision, outcome) = server.txn(txn).await?;
+        let (revision, outcome) = self.txn_for(call, txn).await?;
         let earlier = match &outcome.responses[..] {
             [apply::OpOutcome::Range(range)] => range.records.first().and_then(key_value),
             _ => None,
@@ -170,7 +170,7 @@ impl Services {
             success: vec![operation(request)],
             failure: Vec::new(),
         };
-        let (revision, outcome) = self.server_for(call).await?.txn(txn).await?;
+        let (revision, outcome) = self.txn_for(call, txn).await?;
         Ok((revision, outcome.succeeded))
     }
 

@@ -67,6 +67,19 @@ pub struct TxnOutcome {
     pub responses: Vec<OpOutcome>,
 }
 
+impl TxnOutcome {
+    /// Returns the number of keys that were put or deleted.
+    pub fn written_keys(&self) -> u64 {
+        let written = self.responses.iter().map(|response| match response {
+            OpOutcome::Range(_) => 0,
+            OpOutcome::Put(_) => 1,
+            OpOutcome::DeleteRange(delete) => delete.deleted,
+            OpOutcome::Txn(nested) => nested.written_keys(),
+        });
+        written.sum()
+    }
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub enum OpOutcome {
     Range(RangeOutcome),

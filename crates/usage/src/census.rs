@@ -3,26 +3,28 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow::{self, Continue};
 
-use k8s::ObjectKey;
 use mvcc::{Revision, Sizes};
 
 use crate::counts::Counts;
 use crate::frequent::{Scored, evict_if_full};
+use crate::groups::Tables;
+use crate::large_keys::Largest;
+use crate::place::Place;
 use crate::walk::{Pause, Visitor, Write, sum_store};
 use crate::writers::StoredSample;
 
 #[derive(Default)]
 pub struct Census<'s> {
     pub total: Counts,
-    pub kinds: Tally<'s>,
-    pub namespaces: Tally<'s>,
+    pub tallies: Tables<Tally<'s>>,
+    pub largest: Largest<'s>,
     pub sample: StoredSample,
 }
 
 /// Counts by name, scored by bytes.
 #[derive(Default)]
 pub struct Tally<'s> {
-    pub names: BTreeMap<&'s str, Scored<Counts>>,
+    pub names: BTreeMap<Place<'s>, Scored<Counts>>,
     /// Whether names were evicted.
     pub is_partial: bool,
     /// Whether new names are ignored.
@@ -35,9 +37,8 @@ impl<'s> Census<'s> {
     pub fn take(sizes: &'s Sizes, pause: &mut Pause<'_>) -> ControlFlow<(), Census<'s>> {
         let mut census = Census::default();
         census.total = sum_store(sizes, Revision::ZERO, pause, &mut census)?;
-        if census.kinds.is_partial || census.namespaces.is_partial {
-            census.kinds.begin_second_pass();
-            census.namespaces.begin_second_pass();
+        if census.tallies.each().iter().any(|tally| tally.is_partial) {
+            census.tallies.each().into_iter().for_each(Tally::begin_second_pass);
             sum_store(sizes, Revision::ZERO, pause, &mut census)?;
         }
         Continue(census)
@@ -45,21 +46,22 @@ impl<'s> Census<'s> {
 }
 
 impl<'s> Visitor<'s> for Census<'s> {
-    fn object_write(&mut self, write: Write) {
+    fn write(&mut self, _: Option<Place<'s>>, write: Write) {
         self.sample.offer(write);
     }
 
-    fn directory(&mut self, first: ObjectKey<'s>, counts: Counts) {
-        self.kinds.add(first.kind, counts);
-        if let Some(namespace) = first.namespace {
-            self.namespaces.add(namespace, counts);
-        }
+    fn key(&mut self, key: &'s [u8], counts: Counts) {
+        self.largest.offer(key, counts);
+    }
+
+    fn place(&mut self, place: Place<'s>, counts: Counts) {
+        self.tallies.for_place(place, |tally, name| tally.add(name, counts));
     }
 }
 
 impl<'s> Tally<'s> {
-    fn add(&mut self, name: &'s str, counts: Counts) {
-        if let Some(row) = self.names.get_mut(name) {
+    fn add(&mut self, name: Place<'s>, counts: Counts) {
+        if let Some(row) = self.names.get_mut(&name) {
             row.score += counts.bytes;
             row.value += counts;
         } else if !self.is_closed && counts.records > 0 {

@@ -7,14 +7,14 @@ use std::ops::ControlFlow::{self, Continue};
 
 use mvcc::{Revision, Sizes};
 
-use crate::counts::{Counts, Period, Row};
+use crate::counts::{Counts, Moment, Row};
 use crate::frequent::{Scored, evict_if_full};
-use crate::report::{Figures, RANKED_MAX, Ranking};
+use crate::report::RANKED_MAX;
 use crate::sample::Sample;
 use crate::walk::{Pause, sum_key};
 
 /// Longer keys are never tracked, which bounds the table's memory.
-const KEY_LEN_MAX: usize = 1024;
+pub const KEY_LEN_MAX: usize = 1024;
 
 /// The untracked keys that one turn admits, weighted by their writes.
 type Candidates<'s> = Sample<(&'s [u8], Counts), RANKED_MAX>;
@@ -40,7 +40,7 @@ impl HotKeys {
         &mut self,
         candidates: &Candidates<'_>,
         sizes: &Sizes,
-        now: Period,
+        now: Moment,
         pause: &mut Pause<'_>,
     ) -> ControlFlow<()> {
         // Writes older than an hour do not protect a key from eviction.
@@ -59,22 +59,21 @@ impl HotKeys {
         Continue(())
     }
 
-    pub fn recount(&mut self, sizes: &Sizes, now: Period, pause: &mut Pause<'_>) -> ControlFlow<()> {
+    pub fn recount(&mut self, sizes: &Sizes, now: Moment, pause: &mut Pause<'_>) -> ControlFlow<()> {
         for (key, row) in &mut self.rows {
             row.value.correct(stored(sizes, key, pause)?, now);
         }
         Continue(())
     }
 
-    pub fn ranking(&self, total: Figures, now: Period) -> Ranking<Vec<u8>> {
-        let rows = self.rows.iter().map(|(key, row)| (key, row.value.figures(now)));
-        Ranking::new(rows.collect(), |figures| figures.writes_last_hour, total)
+    pub fn rows(&mut self) -> impl Iterator<Item = (&Vec<u8>, &mut Row)> {
+        self.rows.iter_mut().map(|(key, row)| (key, &mut row.value))
     }
 }
 
 impl<'s> Merge<'_, 's> {
     /// Adds the writes of a key. Keys must ascend from call to call.
-    pub fn add(&mut self, key: &'s [u8], written: Counts, now: Period) {
+    pub fn add(&mut self, key: &'s [u8], written: Counts, now: Moment) {
         while let Some((tracked, row)) = self.tracked.next_if(|(tracked, _)| tracked.as_slice() <= key) {
             if tracked == key {
                 row.score += written.records;
@@ -83,7 +82,7 @@ impl<'s> Merge<'_, 's> {
             }
         }
         if let Some(at) = written.newest_put.filter(|_| key.len() <= KEY_LEN_MAX) {
-            self.candidates.offer(at, written.records, (key, written));
+            self.candidates.offer(at, written.records, || (key, written));
         }
     }
 }

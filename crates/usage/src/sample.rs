@@ -24,13 +24,13 @@ impl<T, const LEN: usize> Default for Sample<T, LEN> {
 impl<T, const LEN: usize> Sample<T, LEN> {
     /// Adds or replaces an item, if its priority is high enough.
     #[inline]
-    pub fn offer(&mut self, at: RevisionPair, weight: u64, item: T) {
+    pub fn offer(&mut self, at: RevisionPair, weight: u64, item: impl FnOnce() -> T) {
         let weight = weight as f64;
         let priority = weight / uniform(at);
         if priority <= self.threshold {
             return;
         }
-        self.items.insert((priority.to_bits(), at), (weight, item));
+        self.items.insert((priority.to_bits(), at), (weight, item()));
         if self.items.len() > LEN
             && let Some(((lowest, _), _)) = self.items.pop_first()
         {

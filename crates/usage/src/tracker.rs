@@ -5,15 +5,19 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow::{self, Continue};
 use std::time::Duration;
 
-use k8s::ObjectKey;
 use mvcc::{Revision, Sizes, ViewCell};
+use proto::kelsonpb::UsageReport;
 
 use crate::census::Census;
-use crate::counts::{Counts, Period, Row};
-use crate::groups::Groups;
+use crate::clients::{ClientWrites, Clients, Credits};
+use crate::counts::{Counts, Moment, Row, Turns};
+use crate::details::{Details, forget_growth};
+use crate::groups::{Groups, Tables};
 use crate::hot_keys::{HotKeys, Merge};
+use crate::large_keys::LargeKeys;
 use crate::object::Object;
-use crate::report::{OTHER, RANKED_MAX, Report};
+use crate::place::Place;
+use crate::report::{OTHER, RANKED_MAX, Ranking, Report};
 use crate::walk::{Pause, Visitor, Write, sum_store};
 use crate::writers::{StoredSample, Writers, WrittenSample};
 
@@ -30,35 +34,57 @@ pub struct Tracker {
     next_recount: Duration,
     /// Whether writes were compacted before they were counted. The sizes are then wrong until a recount.
     has_gap: bool,
-    /// Whether values remain to be read, for writers or kinds.
-    has_unread: bool,
-    period: Period,
+    /// Whether the next turn's report differs even without a write: values remain to be read, or rates fall.
+    is_unsettled: bool,
+    turns: Turns,
+    now: Moment,
+    /// The time of the first count.
+    counted_since: Duration,
     total: Row,
-    kinds: Groups,
-    /// The kinds that are known to be Kubernetes'. Others could be parts of private keys, and are not named.
+    groups: Tables<Groups>,
+    /// The kinds that are known to be Kubernetes'. Others could be parts of private keys, and get no metric.
     confirmed_kinds: BTreeSet<String>,
-    namespaces: Groups,
     writers: Writers,
-    keys: HotKeys,
+    clients: Clients,
+    hot_keys: HotKeys,
+    large_keys: LargeKeys,
+}
+
+/// Counts a store that does not change. Rates and growth are absent, and so are the header and the file's sizes.
+pub fn count_once(views: &ViewCell, pause: &mut Pause<'_>) -> ControlFlow<(), UsageReport> {
+    let mut tracker = Tracker::default();
+    tracker.recount(&views.load().sizes(), pause)?;
+    loop {
+        let (mut report, has_unread) = tracker.report(views, pause)?;
+        if !has_unread {
+            forget_growth(&mut report.details);
+            return Continue(report.details);
+        }
+    }
 }
 
 impl Tracker {
     /// Catches up with the current view. Returns a report, unless nothing changed or the sizes await a recount.
     /// Breaks if `pause` does; the tracker must then be dropped.
     ///
+    /// `clients` holds the writes that this member has answered since the last turn.
+    ///
     /// An installed snapshot needs no special handling, because it continues the same history.
     pub fn turn(
         &mut self,
         views: &ViewCell,
+        clients: &ClientWrites,
         now: Duration,
         pause: &mut Pause<'_>,
     ) -> ControlFlow<(), Option<Report>> {
         let sizes = views.load().sizes();
-        let has_advanced = (sizes.revision(), Period::at(now)) != (self.revision, self.period);
-        self.period = Period::at(now);
+        let previous = std::mem::replace(&mut self.now, self.turns.begin(now));
+        let has_advanced = (sizes.revision(), self.now.period()) != (self.revision, previous.period());
+        let mut credits = Credits::of(clients);
         if has_advanced && self.compact_revision.is_some() {
-            self.count_writes(&sizes, views, pause)?;
+            self.count_writes(&sizes, views, &mut credits, pause)?;
         }
+        self.clients.add(credits, self.now);
         self.revision = sizes.revision();
         let is_recount_due = now >= self.next_recount && self.needs_recount(&sizes);
         if is_recount_due {
@@ -67,99 +93,116 @@ impl Tracker {
         }
         // The reads below may wait for the disk, and an old index keeps replaced nodes in memory.
         drop(sizes);
-        if self.has_gap || !(has_advanced || is_recount_due || self.has_unread) {
+        if self.has_gap || !(has_advanced || is_recount_due || self.is_unsettled) {
             return Continue(None);
         }
-        self.has_unread = self.confirm_kinds(views, pause)?;
-        self.has_unread |= self.writers.read_names(views, pause)?;
-        Continue(Some(self.report()))
+        let (report, has_unread) = self.report(views, pause)?;
+        self.is_unsettled =
+            has_unread || report.details.total.and_then(|total| total.writes_per_second) != Some(0.0);
+        Continue(Some(report))
     }
 
-    fn count_writes(&mut self, sizes: &Sizes, views: &ViewCell, pause: &mut Pause<'_>) -> ControlFlow<()> {
+    fn count_writes(
+        &mut self,
+        sizes: &Sizes,
+        views: &ViewCell,
+        credits: &mut Credits<'_>,
+        pause: &mut Pause<'_>,
+    ) -> ControlFlow<()> {
         self.has_gap |= sizes.compact_revision() > self.revision;
-        let now = self.period;
+        let now = self.now;
         let mut writes = NewWrites {
             now,
-            kinds: &mut self.kinds,
-            namespaces: &mut self.namespaces,
+            groups: &mut self.groups,
             stored: &mut self.writers.sample,
             written: WrittenSample::default(),
-            keys: self.keys.merge(),
+            credits,
+            keys: self.hot_keys.merge(),
         };
         let after = self.revision.max(sizes.compact_revision());
         self.total.add(sum_store(sizes, after, pause, &mut writes)?, now);
         let (written, candidates) = (writes.written, writes.keys.candidates);
-        self.keys.admit(&candidates, sizes, now, pause)?;
+        self.hot_keys.admit(&candidates, sizes, now, pause)?;
+        self.large_keys.add_writes(sizes, after, now, pause)?;
         self.writers.add_activity(&written, views, now, pause)
     }
 
-    fn needs_recount(&self, sizes: &Sizes) -> bool {
+    fn needs_recount(&mut self, sizes: &Sizes) -> bool {
         self.compact_revision != Some(sizes.compact_revision())
-            || self.kinds.needs_recount()
-            || self.namespaces.needs_recount()
+            || self.groups.each().iter().any(|groups| groups.needs_recount())
     }
 
     fn recount(&mut self, sizes: &Sizes, pause: &mut Pause<'_>) -> ControlFlow<()> {
-        let census = Census::take(sizes, pause)?;
+        let mut census = Census::take(sizes, pause)?;
         match self.compact_revision.replace(sizes.compact_revision()) {
-            Some(_) => self.total.correct(census.total, self.period),
-            None => self.total.stored = census.total,
+            Some(_) => self.total.correct(census.total, self.now),
+            None => (self.total.stored, self.counted_since) = (census.total, self.now.at),
         }
-        self.kinds.replace(census.kinds, self.period);
-        self.confirmed_kinds.retain(|kind| self.kinds.rows.contains_key(kind));
-        self.namespaces.replace(census.namespaces, self.period);
+        for (groups, tally) in self.groups.each().into_iter().zip(census.tallies.each()) {
+            groups.replace(std::mem::take(tally), self.now);
+        }
+        let kinds: BTreeSet<_> = self.groups.kinds.rows.keys().map(|name| &name.kind).collect();
+        self.confirmed_kinds.retain(|kind| kinds.contains(kind));
+        self.large_keys.replace(census.largest, self.now);
         self.writers.sample = census.sample;
         self.has_gap = false;
-        self.keys.recount(sizes, self.period, pause)
+        self.hot_keys.recount(sizes, self.now, pause)
     }
 
     /// Checks the newest put of the largest unconfirmed kinds, once per put. Returns whether unchecked ones remain.
     fn confirm_kinds(&mut self, views: &ViewCell, pause: &mut Pause<'_>) -> ControlFlow<(), bool> {
-        let mut unchecked: Vec<_> = self.kinds.rows.iter_mut().collect();
+        let mut unchecked: Vec<_> = self.groups.kinds.rows.iter_mut().collect();
         unchecked
-            .retain(|(kind, row)| row.stored.newest_put.is_some() && !self.confirmed_kinds.contains(*kind));
+            .retain(|(name, row)| row.unread_put().is_some() && !self.confirmed_kinds.contains(&name.kind));
         unchecked.sort_by_key(|(_, row)| Reverse(row.stored.bytes));
-        for (kind, row) in unchecked.iter_mut().take(RANKED_MAX) {
+        for (name, row) in unchecked.iter_mut().take(RANKED_MAX) {
             pause()?;
-            let newest = row.stored.newest_put.take().and_then(|at| Object::read(views, at));
-            if newest.is_some_and(|object| object.fits_key) {
-                self.confirmed_kinds.insert((*kind).clone());
+            if Object::read_newest(views, row, self.now).is_some_and(|object| object.fits_key) {
+                self.confirmed_kinds.insert(name.kind.clone());
             }
         }
         Continue(unchecked.len() > RANKED_MAX)
     }
 
-    fn report(&self) -> Report {
-        let (now, total) = (self.period, self.total.figures(self.period));
+    /// Reads some values, for kinds and writers. Returns the report, and whether unread values remain.
+    fn report(&mut self, views: &ViewCell, pause: &mut Pause<'_>) -> ControlFlow<(), (Report, bool)> {
+        let mut has_unread = self.confirm_kinds(views, pause)?;
+        has_unread |= self.writers.read_names(views, pause)?;
+        let (now, total) = (self.now, self.total.figures(self.now));
+        let mut details = Details { views, pause, now, has_unread: false };
+        let keys = self.large_keys.rows().chain(self.hot_keys.rows());
+        let tables = details.tables(total, &mut self.groups, keys, &self.writers, &self.clients)?;
         let is_public =
             |kind: &str| kind != OTHER && (k8s::is_common_kind(kind) || self.confirmed_kinds.contains(kind));
-        Report {
+        let public = self.groups.kinds.rows.iter().filter(|(name, _)| is_public(&name.kind));
+        let report = Report {
             revision: self.revision,
             compact_revision: self.compact_revision.unwrap_or_default(),
             total,
-            kinds: self.kinds.ranking(is_public, total, now),
-            namespaces: self.namespaces.ranking(|_| true, total, now),
-            writers: self.writers.ranking(total, now),
-            keys: self.keys.ranking(total, now),
-        }
+            kinds: Ranking::new(public.map(|(name, row)| (&*name.kind, row.figures(now))).collect(), total),
+            growth_since: self.counted_since.max(now.hour_start()),
+            details: tables,
+        };
+        Continue((report, has_unread || details.has_unread))
     }
 }
 
 /// Passes the writes of one turn to the tables.
-struct NewWrites<'t, 's> {
-    now: Period,
-    kinds: &'t mut Groups,
-    namespaces: &'t mut Groups,
+struct NewWrites<'t, 's, 'c> {
+    now: Moment,
+    groups: &'t mut Tables<Groups>,
     stored: &'t mut StoredSample,
     written: WrittenSample,
+    credits: &'t mut Credits<'c>,
     keys: Merge<'t, 's>,
 }
 
-impl<'s> Visitor<'s> for NewWrites<'_, 's> {
-    fn object_write(&mut self, write: Write) {
+impl<'s> Visitor<'s> for NewWrites<'_, 's, '_> {
+    fn write(&mut self, place: Option<Place<'s>>, write: Write) {
         self.stored.offer(write);
+        self.credits.note(place, write);
         if let Some(put) = write.put() {
-            self.written.offer(put.key.revision, 1, write.counts().live_bytes);
+            self.written.offer(put.key.revision, 1, || write.counts().live_bytes);
         }
     }
 
@@ -167,10 +210,7 @@ impl<'s> Visitor<'s> for NewWrites<'_, 's> {
         self.keys.add(key, counts, self.now);
     }
 
-    fn directory(&mut self, first: ObjectKey<'s>, counts: Counts) {
-        self.kinds.add(first.kind, counts, self.now);
-        if let Some(namespace) = first.namespace {
-            self.namespaces.add(namespace, counts, self.now);
-        }
+    fn place(&mut self, place: Place<'s>, counts: Counts) {
+        self.groups.for_place(place, |groups, name| groups.add(name, counts, self.now));
     }
 }

@@ -1,11 +1,11 @@
-//! Sums the records of the key index, by key and by directory.
+//! Sums the records of the key index, by key and by place.
 
 use std::ops::ControlFlow::{self, Continue};
 
-use k8s::ObjectKey;
 use mvcc::{KeySizes, RecordSize, Revision, Sizes};
 
 use crate::counts::Counts;
+use crate::place::Place;
 
 /// Called after each small step of work. It may sleep, and it breaks to abandon the work.
 pub type Pause<'p> = dyn FnMut() -> ControlFlow<()> + 'p;
@@ -61,31 +61,46 @@ pub fn sum_key(
 
 /// Receives the results of [`sum_store`], in key order.
 pub trait Visitor<'s> {
-    /// Receives each write to a key in Kubernetes' layout.
-    fn object_write(&mut self, write: Write);
+    /// Receives each write, with the place of its key.
+    fn write(&mut self, place: Option<Place<'s>>, write: Write);
 
     /// Receives the sum of each key.
-    fn key(&mut self, _key: &'s [u8], _counts: Counts) {}
+    fn key(&mut self, key: &'s [u8], counts: Counts);
 
-    /// Receives the sum of consecutive keys with the kind and namespace of `first`.
-    fn directory(&mut self, first: ObjectKey<'s>, counts: Counts);
+    /// Receives the sum of consecutive keys that have the same place.
+    fn place(&mut self, place: Place<'s>, counts: Counts);
 }
 
-/// Consecutive keys that differ only in their names. They share one parse and one table lookup.
-struct Directory<'s> {
-    path: &'s [u8],
-    first: ObjectKey<'s>,
+/// Consecutive keys that have the same place. They share one lookup in each table.
+#[derive(Default)]
+struct Run<'s> {
+    place: Option<Place<'s>>,
+    /// The last key without its name. Other names in that directory need no parsing.
+    directory: Option<&'s [u8]>,
     counts: Counts,
 }
 
-impl<'s> Directory<'s> {
-    fn of(key: &'s [u8]) -> Option<Directory<'s>> {
-        let first = ObjectKey::parse(key)?;
-        Some(Directory { path: &key[..key.len() - first.name.len()], first, counts: Counts::default() })
+impl<'s> Run<'s> {
+    /// Ends the run unless `key` continues it.
+    fn advance(&mut self, key: &'s [u8], visitor: &mut impl Visitor<'s>) {
+        let name = self.directory.and_then(|directory| key.strip_prefix(directory));
+        if name.is_some_and(|name| !name.contains(&b'/')) {
+            return;
+        }
+        let name_at = key.iter().rposition(|byte| *byte == b'/').map(|slash| slash + 1);
+        self.directory = name_at.filter(|at| *at < key.len()).map(|at| &key[..at]);
+        let place = Place::of(key);
+        if place != self.place {
+            self.end(visitor);
+            self.place = place;
+        }
     }
 
-    fn contains(&self, key: &[u8]) -> bool {
-        key.strip_prefix(self.path).is_some_and(|name| !name.contains(&b'/'))
+    fn end(&mut self, visitor: &mut impl Visitor<'s>) {
+        let counts = std::mem::take(&mut self.counts);
+        if let Some(place) = self.place {
+            visitor.place(place, counts);
+        }
     }
 }
 
@@ -96,29 +111,15 @@ pub fn sum_store<'s>(
     pause: &mut Pause<'_>,
     visitor: &mut impl Visitor<'s>,
 ) -> ControlFlow<(), Counts> {
-    let mut total = Counts::default();
-    let mut open: Option<Directory<'s>> = None;
+    let (mut total, mut run) = (Counts::default(), Run::default());
     sizes.walk_changed(after, |key, sizes| {
-        if let Some(finished) = open.take_if(|directory| !directory.contains(key)) {
-            visitor.directory(finished.first, finished.counts);
-        }
-        if open.is_none() {
-            open = Directory::of(key);
-        }
-        let counts = sum_key(sizes, after, pause, |write| {
-            if open.is_some() {
-                visitor.object_write(write);
-            }
-        })?;
-        if let Some(directory) = &mut open {
-            directory.counts += counts;
-        }
+        run.advance(key, visitor);
+        let counts = sum_key(sizes, after, pause, |write| visitor.write(run.place, write))?;
+        run.counts += counts;
         visitor.key(key, counts);
         total += counts;
         Continue(())
     })?;
-    if let Some(last) = open {
-        visitor.directory(last.first, last.counts);
-    }
+    run.end(visitor);
     Continue(total)
 }

@@ -11,7 +11,8 @@ use mvcc::{
     RecordKey, Revision, Store,
 };
 use proptest::prelude::*;
-use usage::{Figures, Ranking, Report, Tracker};
+use proto::kelsonpb::{UsageFigures, UsageRow};
+use usage::{ClientWrites, Place, Report, Tracker};
 
 type File = BTreeMap<RecordKey, Vec<u8>>;
 
@@ -21,6 +22,7 @@ struct Member {
     store: Store,
     file: File,
     tracker: Tracker,
+    clients: ClientWrites,
     now: Duration,
     report: Report,
 }
@@ -38,8 +40,8 @@ fn object(writer: &str, padding: usize) -> String {
 
 impl Member {
     fn new() -> Member {
-        let (file, tracker, now, report) = Default::default();
-        let mut member = Member { store: restore(&file, None), file, tracker, now, report };
+        let (file, tracker, clients, now, report) = Default::default();
+        let mut member = Member { store: restore(&file, None), file, tracker, clients, now, report };
         member.turn();
         member
     }
@@ -50,6 +52,11 @@ impl Member {
         let mut txn = self.store.begin();
         txn.put(&put, &|_| true).expect("a valid put");
         txn.commit();
+    }
+
+    fn put_as(&mut self, client: &str, key: &str) {
+        self.put(key, "v");
+        self.clients.offer(self.store.revision(), 1, || client.to_owned());
     }
 
     fn delete(&mut self, start: &str, end: &str) {
@@ -87,7 +94,10 @@ impl Member {
     fn turn_after(&mut self, secs: u64) {
         self.publish();
         self.now += Duration::from_secs(secs);
-        if let Continue(Some(report)) = self.tracker.turn(self.store.cell(), self.now, &mut || Continue(())) {
+        let clients = std::mem::take(&mut self.clients);
+        if let Continue(Some(report)) =
+            self.tracker.turn(self.store.cell(), &clients, self.now, &mut || Continue(()))
+        {
             self.report = report;
         }
     }
@@ -108,37 +118,72 @@ impl Member {
         sums
     }
 
-    /// Checks the sizes of all rows and of `other`. Only a full ranking may omit a name.
-    fn check<N: Ord + Clone + std::fmt::Debug>(
-        &self,
-        ranking: &Ranking<N>,
-        name: impl Fn(Record<'_>) -> Option<N>,
-    ) {
-        let rows = ranking.rows.iter().filter(|(_, figures)| figures.bytes() > 0);
-        let mut found: BTreeMap<_, _> =
-            rows.map(|(name, figures)| (Some(name.clone()), sizes(figures))).collect();
-        found.insert(None, sizes(&ranking.other));
-        let is_listed = |name: &N| ranking.rows.len() < 200 || found.contains_key(&Some(name.clone()));
-        assert_eq!(found, self.model(|record| name(record).filter(is_listed)));
+    /// Checks the sizes of all rows. A table of at least `complete_below` rows may omit a name.
+    fn check(&self, rows: &[UsageRow], complete_below: usize, name: impl Fn(Record<'_>) -> Option<String>) {
+        let rows = rows.iter().map(|row| (Some(label(row)), sizes(row)));
+        let found: BTreeMap<_, _> = rows.filter(|(_, sizes)| *sizes != [0; 3]).collect();
+        let mut expected = self.model(name);
+        expected
+            .retain(|name, _| name.is_some() && (found.len() < complete_below || found.contains_key(name)));
+        assert_eq!(found, expected);
     }
 
-    fn check_exact_rankings(&self) {
-        let Report { kinds, namespaces, keys, .. } = &self.report;
-        self.check(kinds, |record| Some(ObjectKey::parse(record.key)?.kind.to_owned()));
-        self.check(namespaces, |record| Some(ObjectKey::parse(record.key)?.namespace?.to_owned()));
-        self.check(keys, |record| keys.rows.iter().map(|row| &row.0).find(|key| *key == record.key).cloned());
+    fn check_exact_tables(&self) {
+        let details = &self.report.details;
+        self.check(&details.kinds, 200, |record| Some(Place::of(record.key)?.kind.to_owned()));
+        self.check(&details.namespaces, 200, |record| {
+            Some(ObjectKey::parse(record.key)?.namespace?.to_owned())
+        });
+        self.check(&details.parts, 200, |record| {
+            Place::of(record.key).map(|it| format!("{}{}", it.kind, it.part))
+        });
+        self.check(&details.keys, 0, |record| Some(String::from_utf8_lossy(record.key).into()));
+
+        let ranking = &self.report.kinds;
+        let is_ranked =
+            |kind: &String| ranking.rows.len() < 200 || ranking.rows.iter().any(|row| row.0 == *kind);
+        let rows = ranking.rows.iter().filter(|(_, figures)| figures.bytes() > 0);
+        let rows = rows.map(|(kind, figures)| (Some(kind.clone()), figures)).chain([(None, &ranking.other)]);
+        let found: BTreeMap<_, _> =
+            rows.map(|(kind, it)| (kind, [it.objects, it.live_bytes, it.history_bytes])).collect();
+        assert_eq!(
+            found,
+            self.model(|record| Some(ObjectKey::parse(record.key)?.kind.to_owned()).filter(is_ranked))
+        );
     }
 }
 
-fn sizes(figures: &Figures) -> [u64; 3] {
-    [figures.objects, figures.live_bytes, figures.history_bytes]
+/// Returns the key of a row, or else all its names in one word.
+fn label(row: &UsageRow) -> String {
+    if row.key.is_empty() {
+        format!("{}{}{}{}", row.client, row.writer, row.kind, row.part)
+    } else {
+        String::from_utf8_lossy(&row.key).into()
+    }
+}
+
+fn find<'r>(rows: &'r [UsageRow], name: &str) -> &'r UsageRow {
+    rows.iter().find(|row| label(row) == name).unwrap_or_else(|| panic!("no {name} in {rows:?}"))
+}
+
+fn figures(row: &UsageRow) -> UsageFigures {
+    row.figures.expect("figures")
+}
+
+fn sizes(row: &UsageRow) -> [u64; 3] {
+    let figures = figures(row);
+    [figures.objects, figures.live_bytes, figures.history_bytes].map(|figure| figure.expect("known"))
+}
+
+fn rate(rows: &[UsageRow], name: &str) -> f64 {
+    figures(find(rows, name)).writes_per_second.expect("a rate")
 }
 
 fn writer(record: Record<'_>) -> Option<String> {
-    ObjectKey::parse(record.key).and(Metadata::read(record.value))?.writer
+    Metadata::read(record.value)?.writer
 }
 
-const KEY: &str = "(/registry/(pods|minions|services/specs)|/app)/(a/|b/|a/a/)?[ab]";
+const KEY: &str = "(/registry/(pods|minions|services/specs)|/app)/(a/|b/|a/a/|1/)?[ab]";
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
@@ -163,8 +208,8 @@ proptest! {
                 }
                 _ => {
                     member.turn();
-                    member.check_exact_rankings();
-                    member.check(&member.report.writers, writer);
+                    member.check_exact_tables();
+                    member.check(&member.report.details.writers, 200, writer);
                     let total = member.report.total;
                     assert_eq!(total.growth_bytes, total.live_bytes as i64 - live_at_start);
                 }
@@ -185,12 +230,14 @@ fn late_names_are_ranked_after_the_tables_overflow() {
         member.put(&format!("/registry/k{}/late/a", n * 170), ENCRYPTED);
         if n % 10 == 9 {
             member.turn();
-            member.check_exact_rankings();
+            member.check_exact_tables();
         }
     }
-    let Report { kinds, namespaces, .. } = &member.report;
+    let Report { kinds, details, .. } = &member.report;
     assert_eq!((kinds.rows.len(), &*kinds.rows[0].0), (200, "late.io/reports"));
-    assert_eq!((namespaces.rows.len(), &*namespaces.rows[0].0), (200, "late"));
+    assert_eq!(sizes(find(&details.namespaces, "late"))[0], 50);
+    assert_eq!(sizes(find(&details.parts, "late.io/reports"))[0], 50);
+    assert!(details.namespaces.len() <= 400 && details.parts.len() <= 1200);
 }
 
 #[test]
@@ -206,16 +253,18 @@ fn samples_find_the_writers_and_the_hot_key_of_a_busy_store() {
             member.turn();
         }
     }
-    member.check_exact_rankings();
-    let Report { keys, writers, .. } = &member.report;
-    assert_eq!(keys.rows[0].0, b"hot");
-    assert!((20..=30).contains(&keys.rows[0].1.writes));
+    member.check_exact_tables();
+    let details = &member.report.details;
+    assert_eq!((&*label(&details.keys[0]), rate(&details.keys, "hot")), ("hot", 1.0));
+    assert_eq!(rate(&details.kinds, "pods"), 500.0);
+    assert_eq!(find(&details.kinds, "pods").most_writes_by, "small");
     let model = member.model(writer);
-    for (rank, name, writes) in [(0, "large", 7500), (1, "small", 22_500)] {
-        let (found, figures) = &writers.rows[rank];
-        assert_eq!(found, name);
-        let pairs = sizes(figures).into_iter().zip(model[&Some(found.clone())]);
-        for (estimate, exact) in pairs.chain([(figures.writes, writes)]) {
+    for (name, writes_per_sec) in [("large", 125), ("small", 375)] {
+        let row = find(&details.writers, name);
+        assert_eq!(row.figures, find(&details.kinds_by_writer, &format!("{name}pods")).figures);
+        let pairs = sizes(row).into_iter().zip(model[&Some(name.to_owned())]);
+        let rates = (rate(&details.writers, name) as u64, writes_per_sec);
+        for (estimate, exact) in pairs.chain([rates]) {
             assert!(estimate.abs_diff(exact) < exact / 4, "{name}: {estimate} for {exact}");
         }
     }
@@ -227,12 +276,14 @@ fn foreign_keys_in_the_layout_of_kubernetes_are_not_named() {
     member.put("/registry/payments/host", "10.0.0.1");
     member.put("/registry/com.example/billing/host", r#"{"port":80}"#);
     member.put("/registry/private-prefix/minions/a", &object("w", 0));
+    member.put("/tenant/secrets/a/b", ENCRYPTED);
     member.put("/registry/other/a", &object("w", 0));
     member.put("/registry/example.com/widgets/a", ENCRYPTED);
     member.turn();
     let kinds: Vec<_> =
         member.report.kinds_and_other().map(|(kind, figures)| (kind, figures.objects)).collect();
-    assert_eq!(kinds, [("example.com/widgets", 1), ("other", 4)]);
+    assert_eq!(kinds, [("example.com/widgets", 1), ("other", 5)]);
+    assert_eq!(sizes(find(&member.report.details.kinds, "/tenant/secrets/"))[0], 1);
 }
 
 #[test]
@@ -254,7 +305,99 @@ fn activity_survives_a_compaction_and_expires_after_an_hour() {
     assert_eq!(activity(&member), (2, 1, -3));
     member.turn_after(1800);
     assert_eq!(activity(&member), (2, 0, 0));
-    assert_eq!(member.report.keys.rows, []);
+    assert_eq!(member.now - member.report.growth_since, Duration::from_secs(3303));
+}
+
+#[test]
+fn rates_cover_ten_seconds_and_fall_to_zero_without_a_write() {
+    let mut member = Member::new();
+    assert_eq!(member.report.details.total.expect("a total").writes_per_second, None);
+    for (turns, writes_per_turn, expected) in [(2, 4, 4.0), (20, 10, 10.0), (5, 0, 5.0), (5, 0, 0.0)] {
+        for _ in 0..turns {
+            (0..writes_per_turn).for_each(|_| member.put("/apisix/routes/1", ""));
+            member.turn();
+        }
+        assert_eq!(rate(&member.report.details.kinds, "/apisix/routes/"), expected);
+    }
+    let flow = member.tracker.turn(member.store.cell(), &member.clients, member.now, &mut || Continue(()));
+    assert_eq!(flow, Continue(None), "an idle store needs no new report");
+}
+
+#[test]
+fn a_small_flood_is_listed_and_named_among_larger_kinds() {
+    let mut member = Member::new();
+    for n in 0..600 {
+        member.put(&format!("/registry/k{n}/old/a"), &object("installer", 20_000));
+    }
+    (0..300).for_each(|n| member.put(&format!("/registry/leases/shop/{n}"), &object("kubelet", 0)));
+    member.turn();
+    member.turn_after(3600);
+    for _ in 0..30 {
+        (0..20).for_each(|_| member.put("/registry/leases/shop/0", &object("flooder", 0)));
+        member.turn();
+    }
+    let details = &member.report.details;
+    for (rows, name) in [
+        (&details.kinds, "leases"),
+        (&details.namespaces, "shop"),
+        (&details.parts, "leasesshop"),
+        (&details.keys, "/registry/leases/shop/0"),
+    ] {
+        assert_eq!((rate(rows, name), &*find(rows, name).most_writes_by), (20.0, "flooder"), "{name}");
+    }
+    assert!(details.kinds.len() < 600 && details.kinds.iter().all(|row| !row.most_writes_by.is_empty()));
+}
+
+#[test]
+fn clients_are_counted_by_prefix_also_when_they_take_turns() {
+    let mut member = Member::new();
+    for _ in 0..10 {
+        for n in 0..1000 {
+            member.put_as("patroni", "/service/main/leader");
+            member.put_as("apisix", if n % 2 == 0 { "/apisix/routes/1" } else { "/apisix/upstreams/1" });
+        }
+        member.turn();
+    }
+    let details = &member.report.details;
+    for (rows, name, exact) in [
+        (&details.clients, "patroni", 1000.0),
+        (&details.clients, "apisix", 1000.0),
+        (&details.kinds_by_client, "patroni/service/main/", 1000.0),
+        (&details.kinds_by_client, "apisix/apisix/routes/", 500.0),
+    ] {
+        assert!((rate(rows, name) - exact).abs() < exact * 0.15, "{name}: {}", rate(rows, name));
+        assert_eq!(figures(find(rows, name)).objects, None);
+    }
+}
+
+#[test]
+fn a_delete_counts_for_its_client_and_a_late_answer_for_no_kind() {
+    let mut member = Member::new();
+    (0..3).for_each(|n| member.put(&format!("/jobs/{n}"), ""));
+    member.turn();
+    member.clients.offer(member.store.revision(), 1, || "late".to_owned());
+    member.delete("/jobs/", "/jobs0");
+    member.clients.offer(member.store.revision(), 3, || "cleaner".to_owned());
+    member.turn();
+    let details = &member.report.details;
+    assert_eq!((rate(&details.clients, "late"), rate(&details.clients, "cleaner")), (0.5, 1.5));
+    assert_eq!(Vec::from_iter(details.kinds_by_client.iter().map(label)), ["cleaner/jobs/"]);
+    assert!(figures(&details.kinds_by_client[0]).growth_bytes < Some(0));
+}
+
+#[test]
+fn a_file_is_counted_with_its_writers_and_largest_keys() {
+    let mut member = Member::new();
+    (0..500).for_each(|n| member.put(&format!("/registry/pods/a/{n}"), &object("kubelet", n)));
+    member.install();
+    let Continue(report) = usage::count_once(member.store.cell(), &mut || Continue(())) else {
+        panic!("stopped")
+    };
+    member.check(&report.writers, 200, writer);
+    assert_eq!((report.keys.len(), &*label(&report.keys[0])), (200, "/registry/pods/a/499"));
+    assert!(report.keys.iter().all(|row| row.most_writes_by == "kubelet"));
+    let pods = figures(find(&report.kinds, "pods"));
+    assert_eq!((pods.objects, pods.writes_per_second, pods.growth_bytes), (Some(500), None, None));
 }
 
 #[test]
@@ -277,7 +420,7 @@ fn a_recount_pins_no_view_and_stops_at_once() {
     member.publish();
     let (view, mut pauses) = (member.store.cell().load(), 0);
     let holders = Arc::strong_count(&view);
-    let flow = Tracker::default().turn(member.store.cell(), Duration::ZERO, &mut || {
+    let flow = Tracker::default().turn(member.store.cell(), &member.clients, Duration::ZERO, &mut || {
         assert_eq!(Arc::strong_count(&view), holders);
         pauses += 1;
         if pauses < 10 { Continue(()) } else { Break(()) }

@@ -41,7 +41,7 @@ fn reserve(site: &Site) -> Outcome {
     a.wait_for_write()?;
     expect_refusal(&a, "etcdctl put new value")?;
     a.shows(RESERVE, &[])?;
-    expect_parts(&help, &["etcdctl compaction"])?;
+    expect_parts(&help, &["etcdctl compaction", "etcdctl top"])?;
     a.run(&format!("etcdctl del --prefix {EVENTS}"))?;
     a.run(&format!("etcdctl compaction {}", status(&a)?["header"]["revision"]))?;
     a.recovers(RESERVE)?;

@@ -1,5 +1,6 @@
 //! The metadata and credentials of a call, and the guard that records its metrics.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -31,6 +32,16 @@ impl Connection {
     pub(crate) fn new(remote: String, common_name: Option<String>, activity: Arc<Activity>) -> Connection {
         let (socket, prefix_watchers) = Default::default();
         Connection { remote, common_name, activity, socket, prefix_watchers }
+    }
+
+    /// Returns the name in the client's certificate, or else its address. The port is left out, because it changes
+    /// with each connection.
+    pub(crate) fn client_name(&self) -> String {
+        match (self.common_name.as_ref().filter(|name| !name.is_empty()), self.remote.parse::<SocketAddr>()) {
+            (Some(name), _) => name.clone(),
+            (None, Ok(address)) => address.ip().to_canonical().to_string(),
+            (None, Err(_)) => "unix socket".to_owned(),
+        }
     }
 }
 

@@ -24,7 +24,7 @@ impl Namespace {
         [&self.0, key].concat().into()
     }
 
-    /// Adds the prefix to the keys of an encoded request.
+    /// Adds the prefix to the keys of an encoded request. Refuses a request that would show keys without the prefix.
     pub(super) fn prefix_request(&self, path: &str, request: Bytes) -> Result<Bytes, Status> {
         match path {
             "/etcdserverpb.KV/Range" | "/etcdserverpb.KV/RangeStream" => {
@@ -47,6 +47,11 @@ impl Namespace {
                     _ => Ok(()),
                 })
             }
+            // The report covers the keys of all namespaces. `etcdctl top` then counts by ranges, which get the prefix.
+            "/kelsonpb.Usage/Report" => Err(Status::new(
+                Code::Unimplemented,
+                "a proxy with --namespace does not report the store's usage",
+            )),
             _ => Ok(request),
         }
     }
@@ -206,6 +211,12 @@ mod tests {
         for key in ["ns/a", "ns/b", "ns/c"] {
             assert!(text.contains(key), "{text}");
         }
+    }
+
+    #[test]
+    fn the_usage_of_the_whole_store_is_refused() {
+        let rpc = proto::rpc::find("kelsonpb.Usage", "Report").unwrap();
+        assert_eq!(namespace().prefix_request(rpc.path, Bytes::new()).unwrap_err().code, Code::Unimplemented);
     }
 
     #[test]

@@ -7,10 +7,10 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use apply::{OpOutcome, TxnOutcome};
+use apply::{DeleteRangeOutcome, OpOutcome, TxnOutcome};
 use mvcc::{
-    Compare, CompareTarget, KeyRange, RangeQuery, RangeResult, RangeStream, SortTarget, StreamChunk, Txn,
-    View, Want,
+    Compare, CompareTarget, KeyRange, RangeQuery, RangeResult, RangeStream, Revision, SortTarget,
+    StreamChunk, Txn, View, Want,
 };
 use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
@@ -165,14 +165,16 @@ impl Services {
     async fn put(&self, call: Call, request: PutRequest) -> Result<Message, Status> {
         self.admit_unary(&call, OnLearner::Refused)?;
         check::put(&request)?;
-        let outcome = self.server_for(&call).await?.put(request).await?;
+        let server = self.server_for(&call).await?;
+        let outcome = server.put(request).await?;
+        server.count_for_client(outcome.revision, 1, || call.connection.client_name());
         Ok(self.charged(wire::put_response(&self.header(outcome.revision), &outcome)))
     }
 
     async fn delete_range(&self, call: Call, request: DeleteRangeRequest) -> Result<Message, Status> {
         self.admit_unary(&call, OnLearner::Refused)?;
         check::delete_range(&request)?;
-        let outcome = self.server_for(&call).await?.delete_range(request).await?;
+        let outcome = self.delete_for(&call, request).await?;
         let (header, is_long) = (self.header(outcome.revision), is_bulky(&outcome.previous));
         Ok(self.charged(offload_if(is_long, move || wire::delete_range_response(&header, &outcome)).await?))
     }
@@ -184,12 +186,36 @@ impl Services {
             return self.read_txn(&call, request).await;
         }
         let guarded_key = call.connection.prefix_watchers.guarded_key(&request);
-        let (revision, outcome) = self.server_for(&call).await?.txn(request).await?;
+        let (revision, outcome) = self.txn_for(&call, request).await?;
         if let Some(key) = guarded_key.filter(|_| !outcome.succeeded) {
             call.connection.prefix_watchers.note_conflict(&key, revision);
         }
         let (header, is_long) = (self.header(revision), Allowance::FULL.after(&outcome).is_none());
         Ok(self.charged(offload_if(is_long, move || wire::txn_response(&header, &outcome)).await?))
+    }
+
+    /// Deletes keys as the call's user, and counts them for its client.
+    pub(crate) async fn delete_for(
+        &self,
+        call: &Call,
+        request: DeleteRangeRequest,
+    ) -> Result<DeleteRangeOutcome, Status> {
+        let server = self.server_for(call).await?;
+        let outcome = server.delete_range(request).await?;
+        server.count_for_client(outcome.revision, outcome.deleted, || call.connection.client_name());
+        Ok(outcome)
+    }
+
+    /// Runs a txn as the call's user, and counts its writes for the call's client.
+    pub(crate) async fn txn_for(
+        &self,
+        call: &Call,
+        request: TxnRequest,
+    ) -> Result<(Revision, TxnOutcome), Status> {
+        let server = self.server_for(call).await?;
+        let (revision, outcome) = server.txn(request).await?;
+        server.count_for_client(revision, outcome.written_keys(), || call.connection.client_name());
+        Ok((revision, outcome))
     }
 
     /// Serves a read-only txn from a view, without proposing it.

@@ -55,7 +55,7 @@ impl Services {
         let delete = DeleteRangeRequest { key: request.key, ..DeleteRangeRequest::default() };
         let deleted = async {
             check::delete_range(&delete)?;
-            Ok(self.server_for(&call).await?.delete_range(delete).await?)
+            self.delete_for(&call, delete).await
         };
         let outcome = deleted.await.map_err(with_unknown_code)?;
         let header = Some(self.header(outcome.revision).to_proto());

@@ -1,4 +1,4 @@
-//! etcd's gRPC services, one per file. A handler checks the request, calls [`server::Server`] and encodes the
+//! The gRPC services, one per file. A handler checks the request, calls [`server::Server`] and encodes the
 //! response.
 //!
 //! To add an RPC, declare it in a `.proto` file, write its handler, and list the handler in the `rpcs!` table of
@@ -12,6 +12,7 @@ mod kv;
 mod lease;
 mod lock;
 mod maintenance;
+mod usage;
 mod watch;
 
 use crate::context::Services;
@@ -27,6 +28,7 @@ pub(crate) fn register(services: &Services, router: &mut Router) {
     maintenance::register(services, router);
     lock::register(services, router);
     election::register(services, router);
+    usage::register(services, router);
     health::register(services, router);
     for rpc in proto::rpc::ALL {
         debug_assert!(router.serves(rpc), "{} has no handler", rpc.path);

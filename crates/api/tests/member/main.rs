@@ -9,6 +9,7 @@ mod prompts;
 mod reserve;
 mod running;
 mod tls;
+mod usage;
 mod users;
 
 use std::sync::Arc;

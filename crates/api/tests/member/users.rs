@@ -169,6 +169,7 @@ async fn certificates_name_their_users() {
         Client::new(config).unwrap()
     };
     let root = client("root");
+    crate::usage::report_naming(&running, &root, &client("patroni"), "/service/leader", "patroni").await;
     enable_auth(&root).await;
     root.put(put("b", "x")).await.unwrap();
     has_the_rights_of_a_reader(&client("cert")).await;

@@ -17,5 +17,6 @@ pub mod server;
 mod space;
 mod space_conditions;
 mod strangers;
+mod usage;
 mod users;
 mod writes;

@@ -24,7 +24,8 @@ use crate::state::shared::{Shared, StopReason};
 ///
 /// | file | methods for |
 /// |---|---|
-/// | `server.rs` | ids, configuration, metrics, status, usage |
+/// | `server.rs` | ids, configuration, metrics, status |
+/// | `usage.rs` | what fills the store, and which clients write it |
 /// | `access.rs` | identifying the caller, permission checks |
 /// | `reads.rs` | views, linearizable reads, the watch hub |
 /// | `writes.rs`, `old_txns.rs` | put, delete, transactions |
@@ -98,12 +99,6 @@ impl Server {
 
     pub fn file(&self) -> &FileProgress {
         &self.shared.files.database
-    }
-
-    /// Returns the store's contents by kind, namespace, writer and key, or `None` until they are first counted.
-    /// The report names keys, so show it only to an admin.
-    pub fn usage(&self) -> Option<Arc<usage::Report>> {
-        self.shared.store.usage.report()
     }
 
     /// Returns the members and versions as of the last applied entry.

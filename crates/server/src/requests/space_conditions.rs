@@ -12,7 +12,7 @@ use crate::state::space::COMPACT_REV_KEY;
 const KINDS_NAMED: usize = 3;
 
 const DELETE_OBJECTS: &str =
-    "stop the controller that writes the largest kind, and kubectl delete its objects";
+    "stop the controller that writes the largest kind (etcdctl top names it), and kubectl delete its objects";
 
 impl Server {
     pub(super) fn reserve(&self) -> Option<Condition> {
@@ -58,8 +58,8 @@ impl Server {
         const BY_ITSELF: &str = "The alarm then ends by itself";
         let by_hand = format!(
             "discard the history with etcdctl compaction {}, then run etcdctl defrag --cluster \
-             --command-timeout=10m, then etcdctl alarm disarm. If it stays full, delete unneeded keys or raise \
-             --quota-backend-bytes on all members, and repeat with the new revision",
+             --command-timeout=10m, then etcdctl alarm disarm. If it stays full, delete unneeded keys (etcdctl top shows \
+             what fills the store) or raise --quota-backend-bytes on all members, and repeat with the new revision",
             self.view().revision().get()
         );
         if self.config().maintenance == Maintenance::Etcd {
@@ -96,7 +96,11 @@ impl Server {
         let has_no_history = view.compact_revision() == Some(view.revision())
             || total.is_some_and(|(live, history)| live > used / 2 && history < used / 100);
         let is_kubernetes = view.exists(COMPACT_REV_KEY);
-        let delete = if is_kubernetes { DELETE_OBJECTS } else { "delete unneeded keys" };
+        let delete = if is_kubernetes {
+            DELETE_OBJECTS
+        } else {
+            "delete unneeded keys (etcdctl top shows what fills the store)"
+        };
         let mut steps = if has_no_history {
             format!("there is hardly any history to discard: {delete}")
         } else {

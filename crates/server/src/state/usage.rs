@@ -4,12 +4,15 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
-use usage::Report;
+use parking_lot::Mutex;
+use usage::{ClientWrites, Report};
 
 /// The latest usage report, which the usage worker writes. Empty until that worker has counted the store once.
 #[derive(Default)]
 pub struct Usage {
     report: ArcSwapOption<Report>,
+    /// The writes that this member has answered since the worker's last turn.
+    pub clients: Mutex<ClientWrites>,
 }
 
 impl Usage {

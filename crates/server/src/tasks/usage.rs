@@ -54,7 +54,8 @@ impl Worker for UsageWorker {
 
     fn turn(&mut self, pace: &mut Pace) -> ControlFlow<(), Duration> {
         let now = self.local.clock.elapsed();
-        let report = self.tracker.turn(&self.store.views, now, &mut || pace.after_step())?;
+        let clients = std::mem::take(&mut *self.store.usage.clients.lock());
+        let report = self.tracker.turn(&self.store.views, &clients, now, &mut || pace.after_step())?;
         let writes = report.map_or(0, |report| self.publish(report));
         let is_busy = writes > BUSY_WRITES_PER_SEC * self.interval.as_secs();
         self.interval = if is_busy { BUSY_TURN_INTERVAL } else { TURN_INTERVAL };

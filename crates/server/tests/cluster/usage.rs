@@ -25,7 +25,7 @@ async fn events(server: &Server) -> [u64; 3] {
     };
     let report = timeout(PATIENCE, counted).await.expect("counted in time");
     let (kind, figures) = &report.kinds.rows[0];
-    assert_eq!((&**kind, &*report.namespaces.rows[0].0), ("events", "private"));
+    assert_eq!((&**kind, &*report.details.namespaces[0].part), ("events", "private"));
     [figures.objects, figures.live_bytes, figures.history_bytes]
 }
 
