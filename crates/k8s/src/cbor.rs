@@ -1,20 +1,30 @@
-//! Metadata in CBOR (RFC 8949), an optional encoding of custom resources. It has the structure of the JSON.
+//! Objects in CBOR (RFC 8949), an optional encoding of custom resources. It has the structure of the JSON.
 //!
-//! The reader only skips items and borrows strings, and an object may be nested thousands of levels deep.
+//! The reader of metadata only skips items and borrows strings, and an object may be nested thousands of levels deep.
 //! `cbor4ii` skips by recursion and stops at 256 levels. `ciborium-ll` cannot skip, so its five crates would
 //! replace only `take_head`. `minicbor` would fit, but its licence (BlueOak-1.0.0) is not among those that
 //! `cargo xtask dependencies` accepts.
 //!
 //! Kubernetes writes no indefinite lengths, so they count as malformed.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::{Map, Number, Value};
+
 use crate::metadata::{Encoding, Metadata, text};
+use crate::tree::lossy;
 
 // Major types.
+const UNSIGNED: u8 = 0;
+const NEGATIVE: u8 = 1;
 const BYTES: u8 = 2;
 const TEXT: u8 = 3;
 const ARRAY: u8 = 4;
 const MAP: u8 = 5;
 const TAG: u8 = 6;
+
+/// Marks a byte string that JSON shows in base64. Other byte strings are text.
+const TAG_BASE64: u64 = 22;
+const TAG_SELF_DESCRIBED: u64 = 55799;
 
 pub fn read(object: &[u8]) -> Metadata {
     let meta = field(object, "metadata").unwrap_or_default();
@@ -29,6 +39,63 @@ pub fn read(object: &[u8]) -> Metadata {
         name: text_field(meta, "name"),
         writer: newest.and_then(|entry| text_field(entry, "manager")),
     }
+}
+
+/// Decodes a whole item. Returns `None` if it is malformed, has no form in JSON, or is nested deeper than `depth_max`.
+pub fn decode(mut bytes: &[u8], depth_max: usize) -> Option<Value> {
+    take_value(&mut bytes, depth_max).filter(|_| bytes.is_empty())
+}
+
+fn take_value(bytes: &mut &[u8], depth_left: usize) -> Option<Value> {
+    let first = *bytes.first()?;
+    if let BYTES | TEXT = first >> 5 {
+        return take_string(bytes).map(|text| lossy(text).into());
+    }
+    let take_child = |bytes: &mut &[u8]| take_value(bytes, depth_left.checked_sub(1)?);
+    match take_head(bytes)? {
+        (UNSIGNED, number) => Some(number.into()),
+        (NEGATIVE, number) => Some((-1 - i64::try_from(number).ok()?).into()),
+        (ARRAY, count) => (0..count).map(|_| take_child(bytes)).collect(),
+        (MAP, count) => {
+            let fields = (0..count).map(|_| Some((lossy(take_string(bytes)?), take_child(bytes)?)));
+            fields.collect::<Option<Map<_, _>>>().map(Value::Object)
+        }
+        (TAG, TAG_BASE64) => Some(BASE64_STANDARD.encode(take_string(bytes)?).into()),
+        (TAG, TAG_SELF_DESCRIBED) => take_child(bytes),
+        (_, bits) => simple_value(first, bits),
+    }
+}
+
+fn take_string<'i>(bytes: &mut &'i [u8]) -> Option<&'i [u8]> {
+    let (BYTES | TEXT, len) = take_head(bytes)? else { return None };
+    bytes.split_off(..usize::try_from(len).ok()?)
+}
+
+/// Decodes a boolean, null or float from its first byte and its argument.
+fn simple_value(first: u8, bits: u64) -> Option<Value> {
+    let float = match first {
+        0xf4 => return Some(false.into()),
+        0xf5 => return Some(true.into()),
+        0xf6 => return Some(Value::Null),
+        0xf9 => half_float(u16::try_from(bits).ok()?)?,
+        0xfa => f64::from(f32::from_bits(u32::try_from(bits).ok()?)),
+        0xfb => f64::from_bits(bits),
+        _ => return None,
+    };
+    Number::from_f64(float).map(Value::Number)
+}
+
+/// Returns `None` for infinity and NaN.
+fn half_float(bits: u16) -> Option<f64> {
+    let fraction = u64::from(bits & 0x3ff);
+    // In units of 2^-24, the smallest step.
+    let steps = match bits >> 10 & 0x1f {
+        0 => fraction,
+        0x1f => return None,
+        exponent => (fraction | 0x400) << (exponent - 1),
+    };
+    let magnitude = steps as f64 / f64::from(1 << 24);
+    Some(if bits >> 15 == 0 { magnitude } else { -magnitude })
 }
 
 fn text_field(map: &[u8], name: &str) -> Option<String> {

@@ -1,6 +1,7 @@
-//! Metadata in JSON, the default encoding of custom resources.
+//! Objects in JSON, the default encoding of custom resources.
 
 use serde::Deserialize;
+use serde_json::{Map, Number, Value};
 
 use crate::metadata::{Encoding, Metadata, text};
 
@@ -43,4 +44,73 @@ pub fn read(value: &[u8]) -> Option<Metadata> {
         name: meta.name.and_then(text),
         writer: newest.and_then(|entry| text(entry.manager?)),
     })
+}
+
+/// Decodes a whole value. Returns `None` if it is malformed, or nested deeper than `depth_max`.
+///
+/// `serde_json` only decodes the strings. Its own trees end at 128 levels, and their floats may be off by one digit.
+pub fn decode(bytes: &[u8], depth_max: usize) -> Option<Value> {
+    let mut rest = str::from_utf8(bytes).ok()?;
+    take_value(&mut rest, depth_max).filter(|_| rest.trim_ascii().is_empty())
+}
+
+fn take_value(rest: &mut &str, depth_left: usize) -> Option<Value> {
+    if take_mark(rest, '{').is_some() {
+        let mut fields = Map::new();
+        take_items(rest, '}', |rest| {
+            let name = take_string(rest)?;
+            take_mark(rest, ':')?;
+            fields.insert(name, take_value(rest, depth_left.checked_sub(1)?)?);
+            Some(())
+        })?;
+        Some(fields.into())
+    } else if take_mark(rest, '[').is_some() {
+        let mut items = Vec::new();
+        take_items(rest, ']', |rest| {
+            take_value(rest, depth_left.checked_sub(1)?).map(|item| items.push(item))
+        })?;
+        Some(items.into())
+    } else if rest.starts_with('"') {
+        take_string(rest).map(Value::String)
+    } else {
+        take_word(rest)
+    }
+}
+
+/// Takes items that are separated by commas, and the closing bracket.
+fn take_items(rest: &mut &str, end: char, mut take_item: impl FnMut(&mut &str) -> Option<()>) -> Option<()> {
+    if take_mark(rest, end).is_some() {
+        return Some(());
+    }
+    loop {
+        take_item(rest)?;
+        if take_mark(rest, ',').is_none() {
+            return take_mark(rest, end);
+        }
+    }
+}
+
+/// Skips white space, and takes `mark` if it comes next.
+fn take_mark(rest: &mut &str, mark: char) -> Option<()> {
+    *rest = rest.trim_ascii_start();
+    *rest = rest.strip_prefix(mark)?;
+    Some(())
+}
+
+fn take_string(rest: &mut &str) -> Option<String> {
+    let mut strings = serde_json::Deserializer::from_str(rest).into_iter::<String>();
+    let text = strings.next()?.ok()?;
+    *rest = rest.get(strings.byte_offset()..)?;
+    Some(text)
+}
+
+/// Takes a number, a boolean or null.
+fn take_word(rest: &mut &str) -> Option<Value> {
+    let len = rest.find(|c: char| !(c.is_ascii_alphanumeric() || "+-.".contains(c))).unwrap_or(rest.len());
+    let word;
+    (word, *rest) = rest.split_at(len);
+    match serde_json::from_str(word).ok()? {
+        Value::Number(number) if number.is_f64() => Number::from_f64(word.parse().ok()?).map(Value::Number),
+        exact => Some(exact),
+    }
 }

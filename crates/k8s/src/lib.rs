@@ -1,15 +1,28 @@
-//! Reads the keys and object metadata that Kubernetes stores.
+//! Reads the keys and objects that Kubernetes stores.
+//!
+//! [`Metadata`] cheaply reads the few fields that statistics need. [`Document`] decodes a whole value, and prints it
+//! as YAML.
 //!
 //! Any client can write any bytes, so no input causes an error or a panic. Foreign or malformed input yields
-//! `None`, or metadata without the unreadable fields.
+//! `None`, metadata without the unreadable fields, or a document of text or bytes.
 //!
 //! The crate is a core: no IO, threads, clocks, randomness or unordered maps.
 
 mod cbor;
+mod compression;
+mod document;
 mod json;
 mod key;
+mod message;
 mod metadata;
 mod protobuf;
+mod schema;
+mod secrets;
+mod time;
+mod tree;
+pub mod yaml;
 
+pub use document::{Content, Document, to_yaml};
 pub use key::{ObjectKey, is_common_kind};
 pub use metadata::{Encoding, Metadata};
+pub use secrets::Secrets;

@@ -1,11 +1,15 @@
 //! The metadata of a stored object, in any encoding.
 
+use crate::compression::{self, Frame};
 use crate::{cbor, json, protobuf};
 
-const PROTOBUF_PREFIX: &[u8] = b"k8s\0";
-const ENCRYPTED_PREFIX: &[u8] = b"k8s:enc:";
+pub(crate) const PROTOBUF_PREFIX: &[u8] = b"k8s\0";
+pub(crate) const ENCRYPTED_PREFIX: &[u8] = b"k8s:enc:";
 /// The tag of self-described CBOR.
-const CBOR_PREFIX: &[u8] = b"\xd9\xd9\xf7";
+pub(crate) const CBOR_PREFIX: &[u8] = b"\xd9\xd9\xf7";
+
+/// Enough of a value to hold the type and the size of the metadata in protobuf.
+const HEAD_LEN: usize = 512;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
@@ -31,7 +35,22 @@ pub struct Metadata {
 
 impl Metadata {
     /// Returns `None` unless the value is encrypted by Kubernetes or has an API version and a kind.
+    ///
+    /// Of a compressed value in protobuf, only the metadata is inflated.
     pub fn read(value: &[u8]) -> Option<Metadata> {
+        if !value.starts_with(compression::PREFIX) {
+            return Metadata::read_inflated(value);
+        }
+        let frame = Frame::parse(value).ok()?;
+        let head = frame.inflate_start(HEAD_LEN).ok()?;
+        let end = head.strip_prefix(PROTOBUF_PREFIX).and_then(protobuf::metadata_end);
+        match end.map_or(usize::MAX, |end| end.saturating_add(PROTOBUF_PREFIX.len())) {
+            len if len <= head.len() || head.len() < HEAD_LEN => Metadata::read_inflated(&head),
+            len => Metadata::read_inflated(&frame.inflate_start(len).ok()?),
+        }
+    }
+
+    fn read_inflated(value: &[u8]) -> Option<Metadata> {
         let metadata = if value.starts_with(ENCRYPTED_PREFIX) {
             return Some(Metadata::empty(Encoding::Encrypted));
         } else if let Some(message) = value.strip_prefix(PROTOBUF_PREFIX) {

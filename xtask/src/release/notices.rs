@@ -11,6 +11,9 @@ const INTRODUCTION: &str = "\
 Kelson's programs contain Rust's standard library (MIT OR Apache-2.0, by The Rust Project Developers) and the
 crates below. The crates' licence files follow the list.
 
+etcdctl also contains a table of Kubernetes' API types, derived from k8s.io/api, apimachinery, apiextensions-api and
+kube-aggregator (Apache-2.0, Copyright The Kubernetes Authors).
+
 ";
 
 /// Lists the third-party crates, and then each distinct licence file once. Subdirectories are searched too,

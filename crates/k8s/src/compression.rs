@@ -1,0 +1,88 @@
+//! Values that kube-apiserver 1.38 has compressed (KEP-6264).
+//!
+//! A frame is `\0k8s | u8 algorithm | u32 crc32c | body`. The checksum is little-endian and covers all other bytes.
+//! Algorithm 0 stores the value as it is. The body of algorithm 1 is the value's size as a varint, then raw DEFLATE.
+//! Source: `pkg/storage/value/compression/format.go` of `k8s.io/apiserver`.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::io::Read;
+
+use flate2::bufread::DeflateDecoder;
+use prost::encoding::decode_varint;
+
+pub const PREFIX: &[u8] = b"\0k8s";
+const STORED: u8 = 0;
+const DEFLATE: u8 = 1;
+
+/// The largest value that is inflated. Kubernetes compresses no more than 1,472 KiB, but may raise that limit.
+pub const INFLATED_SIZE_MAX: usize = 2 << 20;
+
+pub enum Frame<'v> {
+    Stored(&'v [u8]),
+    Deflated { size: usize, stream: &'v [u8] },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FrameError {
+    Checksum,
+    Algorithm(u8),
+    TooLarge,
+    Malformed,
+}
+
+impl fmt::Display for FrameError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            FrameError::Checksum => write!(f, "its checksum is wrong"),
+            FrameError::Algorithm(number) => write!(f, "its algorithm {number} is unknown"),
+            FrameError::TooLarge => {
+                write!(f, "it would inflate to more than {} MiB", INFLATED_SIZE_MAX >> 20)
+            }
+            FrameError::Malformed => write!(f, "it is malformed"),
+        }
+    }
+}
+
+impl<'v> Frame<'v> {
+    /// Checks the header of a value that begins with [`PREFIX`].
+    pub fn parse(value: &'v [u8]) -> Result<Frame<'v>, FrameError> {
+        let (start, rest) = value.split_first_chunk::<5>().ok_or(FrameError::Malformed)?;
+        let (checksum, mut body) = rest.split_first_chunk::<4>().ok_or(FrameError::Malformed)?;
+        if u32::from_le_bytes(*checksum) != crc32c::crc32c_append(crc32c::crc32c(start), body) {
+            return Err(FrameError::Checksum);
+        }
+        match start[4] {
+            STORED => Ok(Frame::Stored(body)),
+            DEFLATE => {
+                let size = decode_varint(&mut body).map_err(|_| FrameError::Malformed)?;
+                let size = usize::try_from(size).ok().filter(|size| *size <= INFLATED_SIZE_MAX);
+                Ok(Frame::Deflated { size: size.ok_or(FrameError::TooLarge)?, stream: body })
+            }
+            unknown => Err(FrameError::Algorithm(unknown)),
+        }
+    }
+
+    /// Returns the whole value, which must have the declared size.
+    pub fn inflate(&self) -> Result<Cow<'v, [u8]>, FrameError> {
+        let value = self.inflate_start(usize::MAX)?;
+        match self {
+            Frame::Deflated { size, .. } if *size != value.len() => Err(FrameError::Malformed),
+            Frame::Deflated { .. } | Frame::Stored(_) => Ok(value),
+        }
+    }
+
+    /// Returns at least the first `len` bytes of the value, or all of a shorter one.
+    pub fn inflate_start(&self, len: usize) -> Result<Cow<'v, [u8]>, FrameError> {
+        match *self {
+            Frame::Stored(value) => Ok(Cow::Borrowed(value)),
+            Frame::Deflated { size, stream } => {
+                // One more byte reveals a stream that is longer than declared.
+                let len = len.min(size + 1);
+                let mut value = Vec::with_capacity(len);
+                let read = DeflateDecoder::new(stream).take(len as u64).read_to_end(&mut value);
+                read.map(|_| Cow::Owned(value)).map_err(|_| FrameError::Malformed)
+            }
+        }
+    }
+}
