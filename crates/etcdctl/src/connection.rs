@@ -8,7 +8,7 @@ use cobra::{Exit, Flags, Invocation, exit, print_diagnostic};
 use tokio::time::Instant;
 
 use crate::hints::connections;
-use crate::output::Format;
+use crate::output::{Format, yaml};
 use crate::{credentials, discovery, environment, log};
 
 /// A command's connection settings, timeout and output format.
@@ -43,6 +43,11 @@ impl Session {
         let hex = flags.bool("hex");
         let format = Format::parse(&flags.text("write-out"), hex)
             .ok_or_else(|| Exit::new(exit::BAD_FEATURE, "unsupported output format"))?;
+        // Rejected before any request is sent, so that a write does not take effect without its result.
+        if matches!(format, Format::Yaml(_)) && flags.long(yaml::SHOW_SECRETS.name).is_none() {
+            let hint = "only `get` and `watch` print YAML; use `-w json`".to_owned();
+            return Err(Exit::new(exit::BAD_FEATURE, "unsupported output format").with_hint(Some(hint)));
+        }
         let mut config = Config::to(&endpoints);
         config.tls = tls;
         config.http_proxy = HttpProxy::from_environment();

@@ -1,7 +1,7 @@
 //! etcd's command line client.
 //!
 //! The crate `cobra` parses the command line, `commands` has one file per command, and `output` renders
-//! responses in five formats. To add a command, create a file in `commands` and list it in
+//! responses in six formats. To add a command, create a file in `commands` and list it in
 //! [`commands::ROOT`].
 
 pub mod commands;

@@ -7,6 +7,7 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
 use super::group;
 use crate::connection::Session;
+use crate::output::yaml::{self, Listing};
 use crate::output::{Answer, Format};
 use crate::wait;
 
@@ -31,6 +32,7 @@ pub static GET: Command = Command {
         Flag::int("min-mod-rev", "Minimum modification revision"),
         Flag::int("max-mod-rev", "Maximum modification revision"),
         Flag::bool("stream", "Use the RangeStream RPC"),
+        yaml::SHOW_SECRETS,
     ],
     run: Some(|invocation| wait(run(invocation))),
     ..Command::EMPTY
@@ -41,10 +43,14 @@ async fn run(mut invocation: Invocation) -> Outcome {
     let mut session = Session::new(&mut invocation, &[]).await?;
     let client = session.timed_client().await?;
     let flags = &invocation.flags;
+    let listing = yaml_listing(&request, flags);
     let response = match flags.bool("stream") {
         true => client.range_stream(request).await?,
         false => client.range(request).await?,
     };
+    if let Format::Yaml(options) = session.format.with_secrets_of(flags) {
+        return Format::Yaml(yaml::Options { listing, ..options }).print(&Answer::Get(&response));
+    }
     if flags.bool("count-only") && !matches!(session.format, Format::Fields { .. }) {
         return Err(Exit::bad_args("--count-only is only for `--write-out=fields`"));
     }
@@ -55,6 +61,18 @@ async fn run(mut invocation: Invocation) -> Outcome {
         }
     }
     session.format.print(&Answer::Get(&response))
+}
+
+fn yaml_listing(request: &RangeRequest, flags: &Flags) -> Listing {
+    if request.count_only {
+        Listing::Count
+    } else if request.keys_only {
+        Listing::Keys
+    } else if request.range_end.is_empty() || flags.bool("print-value-only") {
+        Listing::Values
+    } else {
+        Listing::KeysAndValues
+    }
 }
 
 /// Builds the request for `get`, or for a `get` line of `txn`.

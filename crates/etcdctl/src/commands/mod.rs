@@ -97,7 +97,7 @@ pub static ROOT: Command = Command {
 static GLOBAL_FLAGS: [Flag; 21] = [
     Flag::list("endpoints", &["127.0.0.1:2379"], "gRPC endpoints"),
     Flag::bool("debug", "enable client-side debug logging"),
-    Flag::text("write-out", "simple", "set the output format (fields, json, protobuf, simple, table)")
+    Flag::text("write-out", "simple", "set the output format (fields, json, protobuf, simple, table, yaml)")
         .short('w'),
     Flag::bool("hex", "print byte strings as hex encoded strings"),
     Flag::duration("dial-timeout", 2, "dial timeout for client connections"),

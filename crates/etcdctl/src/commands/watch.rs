@@ -13,7 +13,7 @@ use tokio::sync::broadcast;
 
 use super::group;
 use crate::connection::Session;
-use crate::output::{Answer, Format};
+use crate::output::{Answer, Format, yaml};
 use crate::{process, wait};
 
 pub static WATCH: Command = Command {
@@ -27,6 +27,7 @@ pub static WATCH: Command = Command {
         Flag::int("rev", "Revision to start watching"),
         Flag::bool("prev-kv", "get the previous key-value pair before the event happens"),
         Flag::bool("progress-notify", "get periodic watch progress notification from server"),
+        yaml::SHOW_SECRETS,
     ],
     run: Some(|invocation| wait(run(invocation))),
     ..Command::EMPTY
@@ -64,7 +65,7 @@ async fn run(mut invocation: Invocation) -> Outcome {
     let create = create_request(&plan.args, &invocation.flags).map_err(Exit::bad_args)?;
     let watcher = client.watch(create, true);
     let (_progress_sender, progress) = broadcast::channel(1);
-    show(watcher, progress, session.format, &plan.exec).await?;
+    show(watcher, progress, session.format.with_secrets_of(&invocation.flags), &plan.exec).await?;
     Err(Exit::new(exit::INTERRUPTED, "watch is canceled by the server"))
 }
 
@@ -131,6 +132,7 @@ fn create_request(args: &[Vec<u8>], flags: &Flags) -> Result<WatchCreateRequest,
 async fn interactive(mut invocation: Invocation, environment: Environment) -> Outcome {
     let session = Session::new(&mut invocation, &[KEY_VARIABLE, RANGE_END_VARIABLE]).await?;
     let client = session.client().await?;
+    let format = session.format.with_secrets_of(&invocation.flags);
     let (progress_requests, _) = broadcast::channel(16);
     let mut input = BufReader::new(tokio::io::stdin());
     let mut watches = tokio::task::JoinSet::new();
@@ -157,9 +159,10 @@ async fn interactive(mut invocation: Invocation, environment: Environment) -> Ou
                 print_diagnostic(format!("Invalid command {shown} (command type or key is not provided)"));
             }
             Some(b"watch") => {
-                if let Some((watcher, exec)) = start_interactive(&client, &words[1..], &environment, &shown)?
+                if let Some((watcher, exec, flags)) =
+                    start_interactive(&client, &words[1..], &environment, &shown)?
                 {
-                    let (progress, format) = (progress_requests.subscribe(), session.format);
+                    let (progress, format) = (progress_requests.subscribe(), format.with_secrets_of(&flags));
                     watches.spawn(async move { show(watcher, progress, format, &exec).await });
                 }
             }
@@ -170,7 +173,8 @@ async fn interactive(mut invocation: Invocation, environment: Environment) -> Ou
     }
 }
 
-type InteractiveWatch = Option<(Watcher, Vec<Vec<u8>>)>;
+/// A watch, the command to run for its events, and the flags of its line.
+type InteractiveWatch = Option<(Watcher, Vec<Vec<u8>>, Flags)>;
 
 /// Starts the watch of an interactive line. Returns `None` if its key range is invalid; the error has been
 /// printed.
@@ -180,9 +184,9 @@ fn start_interactive(
     environment: &Environment,
     shown: &str,
 ) -> Result<InteractiveWatch, Exit> {
-    let (plan, create) = parse_interactive(words, environment)?;
+    let (plan, flags, create) = parse_interactive(words, environment)?;
     match create {
-        Ok(create) => Ok(Some((client.watch(create, true), plan.exec))),
+        Ok(create) => Ok(Some((client.watch(create, true), plan.exec, flags))),
         Err(reason) => {
             print_diagnostic(format!("Invalid command {shown} ({reason})"));
             Ok(None)
@@ -194,12 +198,12 @@ fn start_interactive(
 pub(super) fn parse_interactive(
     words: &[Vec<u8>],
     environment: &Environment,
-) -> Result<(Plan, Result<WatchCreateRequest, &'static str>), Exit> {
+) -> Result<(Plan, Flags, Result<WatchCreateRequest, &'static str>), Exit> {
     let mut flags = Flags::of(WATCH.flags.iter(), [].iter());
     let (args, before_dash) = parse_flags(&mut flags, words).map_err(Exit::bad_args)?;
     let plan = plan(&args, before_dash, environment).map_err(Exit::bad_args)?;
     let create = create_request(&plan.args, &flags);
-    Ok((plan, create))
+    Ok((plan, flags, create))
 }
 
 /// Prints responses, and runs `exec` for each event, until the watch ends.
@@ -226,7 +230,8 @@ async fn show(
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         let notice = response.events.is_empty() && !response.canceled && response.compact_revision == 0;
         if notice && revision != 0 {
-            print(format!("progress notify: {revision}\n").as_bytes());
+            let comment_mark = if matches!(format, Format::Yaml(_)) { "# " } else { "" };
+            print(format!("{comment_mark}progress notify: {revision}\n").as_bytes());
         }
         format.print(&Answer::Watch(&response))?;
         if !exec.is_empty() {

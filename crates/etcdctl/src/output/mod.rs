@@ -1,4 +1,4 @@
-//! Prints command results in five formats.
+//! Prints command results in six formats.
 //!
 //! [`Format::render`] turns an [`Answer`] into bytes, or fails if the format does not support it. By then the
 //! request has already taken effect. etcd's tool behaves the same, and scripts may depend on it.
@@ -11,20 +11,30 @@ mod protobuf;
 mod simple;
 mod table;
 pub mod terminal;
+pub mod yaml;
 
 pub use answer::Answer;
 
 use cobra::exit::{self, Exit, Outcome};
-use cobra::print;
+use cobra::{Flags, print};
 use proto::etcdserverpb::StatusResponse;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    Simple { hex: bool, value_only: bool },
-    Fields { hex: bool },
-    Json { hex: bool },
+    Simple {
+        hex: bool,
+        value_only: bool,
+    },
+    Fields {
+        hex: bool,
+    },
+    Json {
+        hex: bool,
+    },
     Protobuf,
     Table,
+    /// Only for `get` and `watch`.
+    Yaml(yaml::Options),
 }
 
 impl Format {
@@ -35,8 +45,19 @@ impl Format {
             "json" => Format::Json { hex },
             "protobuf" => Format::Protobuf,
             "table" => Format::Table,
+            "yaml" => Format::Yaml(yaml::Options::DEFAULT),
             _ => return None,
         })
+    }
+
+    /// Applies `--show-secrets`, if given. The other formats never mask values.
+    pub fn with_secrets_of(self, flags: &Flags) -> Format {
+        match self {
+            Format::Yaml(options) if flags.bool(yaml::SHOW_SECRETS.name) => {
+                Format::Yaml(yaml::Options { secrets: k8s::Secrets::Shown, ..options })
+            }
+            other => other,
+        }
     }
 
     pub fn is_simple(self) -> bool {
@@ -50,9 +71,11 @@ impl Format {
     }
 
     pub fn print(self, answer: &Answer<'_>) -> Outcome {
-        let bytes = self.render(answer)?;
-        print(&bytes);
-        Ok(())
+        match self {
+            // Printed document by document, because the YAML of a range is several times its size.
+            Format::Yaml(options) => yaml::write(answer, options, |text| print(text.as_bytes())),
+            _ => self.render(answer).map(|bytes| print(&bytes)),
+        }
     }
 
     fn render(self, answer: &Answer<'_>) -> Result<Vec<u8>, Exit> {
@@ -63,6 +86,10 @@ impl Format {
             Format::Protobuf => protobuf::render(answer),
             Format::Table => {
                 table::render(answer).map(String::into_bytes).ok_or_else(|| unsupported("table"))
+            }
+            Format::Yaml(options) => {
+                let mut out = Vec::new();
+                yaml::write(answer, options, |text| out.extend(text.bytes())).map(|()| out)
             }
         }
     }

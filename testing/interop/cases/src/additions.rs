@@ -16,6 +16,12 @@ pub fn without_check_switch(help: &str) -> String {
     help.split_inclusive('\n').filter(|line| !line.starts_with("  switch  ")).collect()
 }
 
+/// Removes the format `yaml` and its flag `--show-secrets` from help, usage and completions.
+pub fn without_yaml(output: &str) -> String {
+    let lines = output.split_inclusive('\n').filter(|line| !line.trim_start().starts_with("--show-secrets"));
+    lines.collect::<String>().replace("simple, table, yaml)", "simple, table)")
+}
+
 /// Removes the commands that only Kelson has from the help of `etcdutl`, and from its suggestions.
 pub fn without_own_etcdutl_commands(output: &str) -> String {
     let is_own = |line: &str| {
@@ -54,6 +60,10 @@ mod tests {
     fn only_additions_are_removed() {
         assert_eq!(without_hints("a Hint: b\nError: c; d; hint: e\nHint: f\n"), "a Hint: b\nError: c; d\n");
         assert_eq!(without_condition_lines("Failed\nCondition of a:1: slow disk\n"), "Failed\n");
+        assert_eq!(
+            without_yaml("  --show-secrets  a\n  -w (simple, table, yaml)\n"),
+            "  -w (simple, table)\n"
+        );
         let json = r#"[{"b":1,"Conditions":[{"help":"]}"}],"a": 2},{"b":3,"Conditions":[],"LastScrub":"x"}]"#;
         assert_eq!(without_condition_fields(json), r#"[{"b":1,"a": 2},{"b":3}]"#);
     }

@@ -112,7 +112,8 @@ impl Runner {
             let code = if case.fails && raw.code != 0 { FAILED } else { raw.code };
             return Ok(Transcript { stdout: String::new(), stderr: String::new(), code });
         }
-        let (mut stdout, mut stderr) = (text(&raw.stdout), text(&raw.stderr));
+        let [mut stdout, mut stderr] =
+            [&raw.stdout, &raw.stderr].map(|output| additions::without_yaml(&text(output)));
         if case.words.windows(2).any(|pair| pair == ["endpoint", "status"]) {
             stdout = additions::without_condition_fields(&stdout);
             stderr = additions::without_condition_lines(&stderr);

@@ -62,7 +62,7 @@ async fn switch(mut invocation: Invocation) -> Outcome {
     let render = match session.format {
         Format::Simple { .. } | Format::Table => Report::to_text,
         Format::Json { .. } => Report::to_json,
-        Format::Fields { .. } | Format::Protobuf => {
+        Format::Fields { .. } | Format::Protobuf | Format::Yaml(_) => {
             return Err(Exit::error("check switch supports the output formats simple and json"));
         }
     };
