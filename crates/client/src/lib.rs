@@ -52,6 +52,7 @@ pub use kv::prefix_end;
 pub use maintenance::SnapshotStream;
 pub use session::Session;
 pub use tls::Tls;
+pub use tonic::Code;
 pub use transport::Transport;
 pub use watch::Watcher;
 

@@ -27,9 +27,11 @@ impl Client {
         member.unary("/etcdserverpb.Maintenance/HashKV", Repeat::Harmless, HashKvRequest { revision }).await
     }
 
-    /// Returns what fills the member's store. Go's etcd answers with `Unimplemented`.
+    /// Returns what fills the member's store. Go's etcd answers with `Unimplemented`. A client that has only this
+    /// endpoint uses its own connection, so that polling costs no handshakes.
     pub async fn usage(&self, endpoint: &str) -> Result<UsageReport, Error> {
-        let member = self.dial(endpoint)?;
+        let is_own = self.endpoints().map(crate::Endpoint::as_str).eq([endpoint]);
+        let member = if is_own { self.clone() } else { self.dial(endpoint)? };
         member.unary("/kelsonpb.Usage/Report", Repeat::OnlyUnsent, UsageRequest {}).await
     }
 

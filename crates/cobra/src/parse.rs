@@ -315,7 +315,9 @@ fn unknown_command(root: &'static Command, name: &[u8]) -> Failure {
     let typed = String::from_utf8_lossy(name).to_lowercase();
     let similar = |command: &&&Command| {
         let known = command.name.to_lowercase();
-        command.name != "help" && (distance(&typed, &known) <= 2 || known.starts_with(&typed))
+        // Two edits turn almost any short word into a short name, and etcd's tools would suggest nothing there.
+        let edits_max = if command.needs_full_name { known.len().saturating_sub(2).min(2) } else { 2 };
+        command.name != "help" && (distance(&typed, &known) <= edits_max || known.starts_with(&typed))
     };
     let mut message = format!("unknown command {} for \"{}\"", quote(name), root.name);
     let similar: Vec<_> = root.subcommands.iter().filter(similar).collect();

@@ -15,6 +15,7 @@ pub mod log;
 pub mod output;
 mod process;
 mod unfinished;
+mod usage;
 
 use cobra::{Exit, Outcome};
 

@@ -2,12 +2,11 @@
 
 use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
 
-use mvcc::{Checksum, KEY_BUCKET, MvccError, ReadAt, Revision, SourceError, Store};
-use storage::FileSource;
+use mvcc::{Checksum, KEY_BUCKET, MvccError, ReadAt, Revision};
 
-use crate::open::{Access, LockWait, OpenError, open};
+use crate::history::{self, HistoryError};
+use crate::open::{Access, LockWait, open};
 use crate::progress::Progress;
 
 /// The values that `etcdutl hashkv` prints.
@@ -22,18 +21,14 @@ pub struct HashKv {
 
 #[derive(Debug)]
 pub enum HashKvError {
-    Open(OpenError),
-    Database(bolt::Error),
-    Records(SourceError),
+    History(HistoryError),
     Revision(MvccError),
 }
 
 impl fmt::Display for HashKvError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            HashKvError::Open(error) => error.fmt(f),
-            HashKvError::Database(error) => error.fmt(f),
-            HashKvError::Records(error) => error.fmt(f),
+            HashKvError::History(error) => error.fmt(f),
             HashKvError::Revision(MvccError::Compacted { .. }) => {
                 f.write_str("mvcc: required revision has been compacted")
             }
@@ -52,16 +47,11 @@ impl std::error::Error for HashKvError {}
 ///
 /// Opens the file read-only. etcd's tool opens it for writing, which invalidates a snapshot's checksum.
 pub fn hash_kv(file: &Path, revision: i64, wait: LockWait) -> Result<HashKv, HashKvError> {
-    let db = open(file, Access::Read, wait, None).map_err(HashKvError::Open)?;
+    let db = open(file, Access::Read, wait, None)
+        .map_err(|error| HashKvError::History(HistoryError::Open(error)))?;
     let _progress = Progress::of("hashing keys", 0);
-    let tx = db.begin_read();
-    storage::verify_without_keys(&tx).map_err(HashKvError::Database)?;
-    let compactions = storage::compactions(&tx).map_err(HashKvError::Database)?;
-    let source = Arc::new(FileSource::new(tx).map_err(HashKvError::Database)?);
-    let workers = |limit, work: &mvcc::Work<'_>| disk::on_all_cores("index", limit, &|| work(&mut || ()));
-    let restored =
-        Store::restore_on(source, compactions, &mut |_, _| {}, &workers).map_err(HashKvError::Records)?;
-    let view = restored.store.cell().load();
+    let store = history::load(&db).map_err(HashKvError::History)?;
+    let view = store.cell().load();
     let compact_revision = view.compact_revision().map_or(-1, Revision::to_wire);
     if revision < 0 {
         let mut nothing = Checksum::default();

@@ -2,12 +2,13 @@
 //! stopped member.
 //!
 //! The crate `cobra` parses the command line. `commands` reads flags and prints results. The operations are
-//! in [`status`], [`verify`], [`hashkv`], [`defrag`], [`migrate`] and [`restore`].
+//! in [`status`], [`verify`], [`hashkv`], [`usage`], [`defrag`], [`migrate`] and [`restore`].
 
 pub mod commands;
 pub mod defrag;
 pub mod hashkv;
 mod hints;
+pub mod history;
 mod log;
 pub mod migrate;
 mod open;
@@ -16,6 +17,7 @@ mod owner;
 mod progress;
 pub mod restore;
 pub mod status;
+pub mod usage;
 pub mod verify;
 
 /// Runs a command line and returns the exit code. `args` excludes the program's name.

@@ -26,6 +26,7 @@ mod options;
 mod put;
 mod role;
 mod snapshot;
+mod top;
 mod txn;
 mod user;
 mod version;
@@ -86,6 +87,7 @@ pub static ROOT: Command = Command {
         &user::USER,
         &role::ROLE,
         &check::CHECK,
+        &top::TOP,
         &completion::COMPLETION,
         &downgrade::DOWNGRADE,
         &options::OPTIONS,

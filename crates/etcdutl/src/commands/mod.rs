@@ -19,6 +19,7 @@ mod help;
 mod migrate;
 mod recover;
 mod snapshot;
+mod top;
 mod verify;
 mod version;
 
@@ -52,6 +53,7 @@ pub static ROOT: Command = Command {
         &migrate::MIGRATE,
         &verify::VERIFY,
         &recover::RECOVER,
+        &top::TOP,
         &help::HELP,
     ],
     ..Command::EMPTY

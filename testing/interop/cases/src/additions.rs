@@ -22,10 +22,10 @@ pub fn without_yaml(output: &str) -> String {
     lines.collect::<String>().replace("simple, table, yaml)", "simple, table)")
 }
 
-/// Removes the commands that only Kelson has from the help of `etcdutl`, and from its suggestions.
-pub fn without_own_etcdutl_commands(output: &str) -> String {
+/// Removes the commands that only Kelson has from the tools' help, and from their suggestions.
+pub fn without_own_commands(output: &str) -> String {
     let is_own = |line: &str| {
-        ["recover", "verify"]
+        ["recover", "top", "ui", "verify"]
             .iter()
             .any(|name| line.starts_with(&format!("  {name}  ")) || line == format!("\t{name}\n"))
     };

@@ -121,8 +121,9 @@ impl Runner {
         if stdout.contains("etcdctl check [command]") {
             stdout = additions::without_check_switch(&stdout);
         }
-        for output in [&mut stdout, &mut stderr].into_iter().filter(|output| output.contains("etcdutl")) {
-            *output = additions::without_own_etcdutl_commands(output);
+        let names_tool = |output: &&mut String| output.contains("etcdctl") || output.contains("etcdutl");
+        for output in [&mut stdout, &mut stderr].into_iter().filter(names_tool) {
+            *output = additions::without_own_commands(output);
         }
         if raw.code != 0 {
             stderr = additions::without_hints(&stderr);
