@@ -6,12 +6,15 @@ use crate::compression::{self, Frame};
 use crate::metadata::{CBOR_PREFIX, ENCRYPTED_PREFIX, PROTOBUF_PREFIX};
 use crate::secrets::{self, Secrets};
 use crate::tree::DEPTH_MAX;
-use crate::{cbor, json, message, yaml};
+use crate::{cbor, json, message, served, yaml};
 
 /// Indentation can multiply the size of a deeply nested value. YAML above this multiple of the inflated value's
-/// size, plus the allowance, is written without indentation instead. Real objects stay below a factor of 5.
+/// size, plus the allowance, is written without indentation instead.
 const YAML_SIZE_FACTOR: usize = 32;
 const YAML_SIZE_ALLOWANCE: usize = 64 << 10;
+
+/// The factor for the schemas that a definition repeats in each version. It is lower, because they multiply the size too.
+const YAML_SIZE_FACTOR_REPEATED: usize = 4;
 
 /// The longest provider, version or key name that is taken from the envelope of an encrypted value.
 const ENVELOPE_PART_LEN_MAX: usize = 128;
@@ -28,7 +31,7 @@ pub struct Document {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Content {
-    /// A Kubernetes object, as the API server sends it in JSON for the stored version.
+    /// A Kubernetes object, in the form of the API's JSON.
     Object(Value),
     Text(String),
     Bytes(Vec<u8>),
@@ -36,7 +39,7 @@ pub enum Content {
     Withheld,
 }
 
-/// Returns any value as YAML. An object lacks the fields that [`Document::at_revision`] adds.
+/// Returns any value as YAML. An object lacks the changes of [`Document::at_revision`].
 pub fn to_yaml(key: &[u8], value: &[u8], secrets: Secrets) -> String {
     Document::decode(key, value, secrets).to_yaml()
 }
@@ -57,20 +60,11 @@ impl Document {
         }
     }
 
-    /// Adds the fields that the API server adds when it reads an object from the record with this mod revision.
+    /// Changes an object as the API server does when it reads the record with this mod revision. Above all, this adds
+    /// the `resourceVersion`, which is not stored.
     pub fn at_revision(mut self, mod_revision: i64) -> Document {
-        let Content::Object(object) = &mut self.content else { return self };
-        if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
-            metadata.insert("resourceVersion".into(), mod_revision.to_string().into());
-        }
-        // Protobuf has no place for the type of an embedded object. The API server restores it only here.
-        let is_stateful_set = object["apiVersion"] == "apps/v1" && object["kind"] == "StatefulSet";
-        let claims = object.pointer_mut("/spec/volumeClaimTemplates").filter(|_| is_stateful_set);
-        for claim in
-            claims.and_then(Value::as_array_mut).into_iter().flatten().filter_map(Value::as_object_mut)
-        {
-            claim.insert("apiVersion".into(), "v1".into());
-            claim.insert("kind".into(), "PersistentVolumeClaim".into());
+        if let Content::Object(object) = &mut self.content {
+            self.yaml_size_max += YAML_SIZE_FACTOR_REPEATED * served::complete(object, mod_revision);
         }
         self
     }

@@ -18,6 +18,7 @@ mod metadata;
 mod protobuf;
 mod schema;
 mod secrets;
+mod served;
 mod time;
 mod tree;
 pub mod yaml;

@@ -97,10 +97,9 @@ impl Masker {
 
     /// Hides the parts of the metadata that may repeat the values.
     fn copies(&mut self, value: &mut Value) {
-        let is_manifest = |text: &str| text.contains("\"data\"") || text.contains("\"stringData\"");
         match value {
-            Value::String(text) if is_manifest(text) => self.hide(value),
-            Value::Object(fields) if fields.keys().any(|name| is_manifest(name)) => self.hide(value),
+            Value::String(text) if may_hold_values(text) => self.hide(value),
+            Value::Object(fields) if fields.keys().any(|name| may_hold_values(name)) => self.hide(value),
             Value::Object(fields) => {
                 for (name, field) in fields {
                     let is_copy =
@@ -126,6 +125,11 @@ impl Masker {
             None => "<hidden>".into(),
         };
     }
+}
+
+/// Returns whether a text is a manifest with values, or a misread entry of a protobuf map, whose value has the tag 0x12.
+fn may_hold_values(text: &str) -> bool {
+    ["\"data\"", "\"stringData\"", "\x12"].iter().any(|mark| text.contains(mark))
 }
 
 /// Returns whether the API server accepts the key. A key with a damaged length includes its value.

@@ -1,11 +1,14 @@
-//! Reads keys and values that a real kube-apiserver wrote. `fixtures/record.sh` holds the requests.
+//! Reads keys and values that a real kube-apiserver wrote. `../fixtures/record.sh` holds the requests.
+//! `pod.bin` and `compressed.bin` are the Pod and the Secret of `cargo xtask kubernetes --objects --next`.
+
+mod documents;
 
 use k8s::{Encoding, Metadata, ObjectKey};
 
-const PROTOBUF: &[u8] = include_bytes!("fixtures/protobuf.bin");
-const JSON: &[u8] = include_bytes!("fixtures/json.bin");
-const CBOR: &[u8] = include_bytes!("fixtures/cbor.bin");
-const ENCRYPTED: &[u8] = include_bytes!("fixtures/encrypted.bin");
+const PROTOBUF: &[u8] = include_bytes!("../fixtures/protobuf.bin");
+const JSON: &[u8] = include_bytes!("../fixtures/json.bin");
+const CBOR: &[u8] = include_bytes!("../fixtures/cbor.bin");
+const ENCRYPTED: &[u8] = include_bytes!("../fixtures/encrypted.bin");
 
 #[test]
 fn each_encoding_yields_the_metadata_and_the_last_writer() {
@@ -56,7 +59,7 @@ fn damage_causes_no_panic() {
 
 #[test]
 fn real_keys_yield_the_names_of_the_api() {
-    let keys = include_str!("fixtures/keys.txt").lines();
+    let keys = include_str!("../fixtures/keys.txt").lines();
     let keys: Vec<_> = keys.map(|key| ObjectKey::parse(key.as_bytes()).expect(key)).collect();
     for (kind, namespace, name) in [
         ("nodes", None, "one"),
