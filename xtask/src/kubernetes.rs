@@ -11,7 +11,7 @@ use crate::{Command, Failure};
 
 pub const COMMAND: Command = Command {
     name: "kubernetes",
-    about: "a real control plane on Go's etcd and on ours must do the same [--ha [--quick|--short] [--part NAME]…] [--fill-store [--short]] [--measure [--short|--save]] [--next] [--no-encryption] [--matrix] [--upstream DIR] [--etcd PATH --etcdctl PATH] [--reference]",
+    about: "a real control plane on Go's etcd and on ours must do the same [--ha [--quick|--short] [--part NAME]…] [--fill-store [--short]] [--objects] [--measure [--short|--save]] [--next] [--no-encryption] [--matrix] [--upstream DIR] [--etcd PATH --etcdctl PATH] [--reference]",
     run: kubernetes,
 };
 
@@ -23,6 +23,8 @@ fn kubernetes(arguments: &[String]) -> Result<(), Failure> {
         "ha"
     } else if given("--fill-store") {
         "fill-store"
+    } else if given("--objects") {
+        "objects"
     } else if given("--measure") {
         "measure"
     } else {

@@ -11,6 +11,7 @@ mod image;
 mod install;
 mod interop;
 mod kubernetes;
+mod kubernetes_schema;
 mod lockstep;
 mod mutants;
 mod outages;
@@ -51,6 +52,7 @@ const COMMANDS: &[Command] = &[
     fuzz::COMMAND,
     interop::COMMAND,
     kubernetes::COMMAND,
+    kubernetes_schema::COMMAND,
     deploy::COMMAND,
     outages::COMMAND,
     released::COMMAND,
@@ -83,6 +85,6 @@ fn main() -> ExitCode {
 }
 
 fn list() -> String {
-    let lines = COMMANDS.iter().map(|command| format!("  {:<12} {}\n", command.name, command.about));
+    let lines = COMMANDS.iter().map(|command| format!("  {:<17} {}\n", command.name, command.about));
     format!("cargo xtask <command>\n\n{}", lines.collect::<String>())
 }

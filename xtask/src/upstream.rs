@@ -80,6 +80,11 @@ pub fn folder(name: &str) -> PathBuf {
     root().join(".upstream").join(name)
 }
 
+/// Returns the value of `GOTOOLCHAIN` that a project needs.
+pub fn toolchain(name: &str) -> &'static str {
+    PROJECTS.iter().find(|project| project.name == name).map_or("local", |project| project.toolchain)
+}
+
 /// Builds a project's programs unless they are up to date, and returns their folder.
 pub fn built(name: &str) -> Result<PathBuf, Failure> {
     upstream(&[name.to_owned()])?;

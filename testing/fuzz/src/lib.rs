@@ -30,6 +30,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "records", run: records::records, seeds: records::record_seeds },
     Target { name: "restore", run: records::restore, seeds: records::restore_seeds },
     Target { name: "kubernetes", run: kubernetes::read, seeds: kubernetes::seeds },
+    Target { name: "yaml", run: kubernetes::print, seeds: kubernetes::value_seeds },
     Target { name: "http2_shim", run: api::fuzzing::http2_shim, seeds: edge::http2_shim_seeds },
     Target { name: "messages", run: api::fuzzing::messages, seeds: edge::message_seeds },
     Target { name: "connection", run: edge::connection, seeds: edge::connection_seeds },

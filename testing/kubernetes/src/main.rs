@@ -12,6 +12,7 @@ mod ha;
 mod host;
 mod measure;
 mod node;
+mod objects;
 mod options;
 mod pki;
 mod process;
@@ -55,6 +56,9 @@ struct Record {
 fn main() -> ExitCode {
     let inside = std::env::args().nth(1).is_some_and(|first| first == INSIDE);
     let options = Options::parse_from(std::env::args().filter(|argument| argument != INSIDE));
+    if let Some(folder) = &options.samples {
+        return exit_code("kubernetes", objects::samples::check(folder));
+    }
     let done = match options.script() {
         Script::HighAvailability { .. } if !inside => namespaces::this_program()
             .and_then(|mut again| Err(again.arg(INSIDE).args(std::env::args_os().skip(1)).exec().into())),
@@ -87,7 +91,8 @@ fn both(options: &Options, kubernetes: &Kubernetes, out: &Path) -> Outcome {
     };
     let reference = Builds { tested: go.clone(), reference: go.clone() };
     let mut reference_record = None;
-    if !options.alone {
+    // Go's etcdctl prints no YAML.
+    if !options.alone && !matches!(options.script(), Script::Objects) {
         println!("on Go's etcd");
         let (record, done) = once(Subject::Go, options, kubernetes, out, &reference, None)?;
         done?;
@@ -160,6 +165,11 @@ fn once(
             let done = steps::all(&mut bench, kill_rounds, soak);
             finish(&mut bench.transcript, done, &mut record)
             // Dropping `bench` here stops all processes before their logs are printed.
+        }
+        Script::Objects => {
+            let mut bench = Bench::create(&folder, kubernetes, builds)?;
+            let done = objects::all(&mut bench);
+            finish(&mut bench.transcript, done, &mut record)
         }
         Script::FillStore { depth } => {
             let mut bench = Bench::create(&folder, kubernetes, builds)?;

@@ -65,6 +65,8 @@ pub enum Part {
 pub enum Script {
     /// One etcd, one control plane.
     Single { kill_rounds: usize, soak: Option<Duration> },
+    /// One API server, with an object of every kind.
+    Objects,
     /// One control plane on a store that reaches its quota.
     FillStore { depth: Depth },
     /// The timings of `docs/kubernetes.md`.
@@ -112,6 +114,12 @@ pub struct Options {
     /// Minutes of more writes and kills on one master, so that every cache gets checked; 8 is enough
     #[arg(long, conflicts_with = "script")]
     soak: Option<u64>,
+    /// Compare `etcdctl get -w yaml` with kubectl, for every kind
+    #[arg(long, group = "script", conflicts_with_all = ["quick", "short", "parts", "reference", "matrix"])]
+    objects: bool,
+    /// Only compare the decoder with the samples in this folder, testdata/HEAD of the Go module k8s.io/api
+    #[arg(long, exclusive = true)]
+    pub samples: Option<PathBuf>,
     /// Fill the store up to its quota, and then up to the alarm
     #[arg(long, group = "script", conflicts_with_all = ["quick", "parts"])]
     fill_store: bool,
@@ -143,7 +151,7 @@ impl Options {
                 .flat_map(|is_next| [true, false].map(|encrypts| Variant { is_next, encrypts }))
                 .collect()
         } else {
-            vec![Variant { is_next: self.next, encrypts: !self.no_encryption }]
+            vec![Variant { is_next: self.next, encrypts: !(self.no_encryption || self.objects) }]
         }
     }
 
@@ -153,7 +161,9 @@ impl Options {
             (_, true) => Depth::Quick,
             _ => Depth::Full,
         };
-        if self.fill_store {
+        if self.objects {
+            Script::Objects
+        } else if self.fill_store {
             Script::FillStore { depth }
         } else if self.measure {
             Script::Measure { depth }
