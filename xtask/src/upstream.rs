@@ -113,6 +113,8 @@ fn build(project: &Project) -> Result<(), Failure> {
     let user_flags = std::env::var("GOFLAGS").unwrap_or_default();
     go.env("GOFLAGS", format!("{user_flags} -mod=readonly -buildvcs=false").trim());
     go.env("GOTOOLCHAIN", project.toolchain).env("CGO_ENABLED", "0");
+    // The compiler then spends less time on collecting garbage.
+    go.env("GOGC", "800").env("GOMEMLIMIT", "3GiB");
     shell::run(project.name, &mut go)?;
     for (program, package) in project.programs {
         fs::rename(made.join(name_of(package)), target.join(program))?;
