@@ -25,7 +25,7 @@ const VISITS_PER_KEY_MAX: u64 = 20;
 /// Visiting this many keys costs the server about as much as a request does.
 const SMALL_SPAN_LEN: u64 = 2000;
 
-/// Even inside one directory, a span is split while it has more than one in this many of all keys. That spreads the
+/// Even inside one directory, a large span is split while it has more than one in this many of all keys. That spreads the
 /// sample of the values, and finds the subdirectories of other programs.
 const SPAN_FRACTION: u64 = 64;
 
@@ -126,7 +126,11 @@ impl Census {
             return;
         }
         let (has_one_kind, has_one_part) = span.is_inside_directories();
-        let is_fine_enough = has_one_part && span.count <= self.total / SPAN_FRACTION && span.certainty().0;
+        let is_fine_enough = match span.certainty() {
+            (true, true) => span.count <= SMALL_SPAN_LEN.max(self.total / SPAN_FRACTION),
+            (true, false) => has_one_part && span.count <= self.total / SPAN_FRACTION,
+            (false, _) => false,
+        };
         if is_fine_enough || span.split_point().is_none() {
             self.settled.push(span);
         } else {

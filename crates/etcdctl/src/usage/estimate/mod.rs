@@ -41,6 +41,9 @@ const ANNOUNCEMENT_LEAD: Duration = Duration::from_millis(100);
 /// The pause between two counts. It is at least as long as the previous count took.
 const RECOUNT_PAUSE: Duration = Duration::from_secs(30);
 
+/// The assumed CPU time of Go's etcd to send one KiB.
+const KIB_COST: Duration = Duration::from_micros(5);
+
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The state that the count, the watch and the publisher share.

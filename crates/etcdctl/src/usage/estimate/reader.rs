@@ -3,13 +3,14 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use client::{Code, Error};
+use client::Error;
+use prost::Message;
 use proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use proto::mvccpb::KeyValue;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::Estimate;
 use super::census::KeyRange;
+use super::{Estimate, KIB_COST};
 
 /// The server works on the reads for one part in this many of the time.
 const DUTY_DIVISOR: u32 = 20;
@@ -21,7 +22,7 @@ const CALL_COST: Duration = Duration::from_micros(500);
 const COST_MAX: Duration = Duration::from_secs(3);
 
 /// Unused time of this length is credited, so that a small store is read without a pause.
-const CREDIT: Duration = Duration::from_secs(3);
+const CREDIT: Duration = Duration::from_secs(6);
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -29,7 +30,7 @@ pub struct Reader<'e> {
     estimate: &'e Estimate,
     /// The header that named the revision to read at.
     pinned: Option<ResponseHeader>,
-    pins: usize,
+    has_moved: bool,
     /// The duration of the fastest call, which stands for the time in the network.
     fastest: Duration,
     next_call: Instant,
@@ -37,7 +38,7 @@ pub struct Reader<'e> {
 
 impl Reader<'_> {
     pub fn new(estimate: &Estimate) -> Reader<'_> {
-        Reader { estimate, pinned: None, pins: 0, fastest: Duration::MAX, next_call: credited_now() }
+        Reader { estimate, pinned: None, has_moved: false, fastest: Duration::MAX, next_call: credited_now() }
     }
 
     pub fn header(&self) -> ResponseHeader {
@@ -46,7 +47,7 @@ impl Reader<'_> {
 
     /// Returns whether the reads have used more than one revision.
     pub fn has_moved(&self) -> bool {
-        self.pins > 1
+        self.has_moved
     }
 
     /// Returns the number of keys in a range, and the first `limit` of them.
@@ -78,15 +79,12 @@ impl Reader<'_> {
             if self.estimate.is_lasting(failures) {
                 self.estimate.findings().count_error = Some(server.explain(&error));
             }
-            // The revision is compacted, or this server has not reached it.
-            if error.code() == Some(Code::OutOfRange) && self.pinned.take().is_some() {
-                continue;
-            }
             self.estimate.leave(at);
             sleep(RETRY_PAUSE).await;
         }
     }
 
+    /// Reads at the pinned revision or, if that is compacted or this server has not reached it, at the current one.
     async fn attempt(
         &mut self,
         client: &client::Client,
@@ -101,20 +99,33 @@ impl Reader<'_> {
                 ..RangeRequest::default()
             };
             self.pinned = self.call(client, probe).await?.header;
-            self.pins += 1;
         }
-        self.call(client, RangeRequest { revision: self.header().revision, ..request }).await
+        match self.call(client, RangeRequest { revision: self.header().revision, ..request.clone() }).await {
+            // Go's grpc-proxy keeps the text of an error, but not its code.
+            Err(error) if error.message().starts_with("etcdserver: mvcc: required revision") => {
+                // A revision that is pinned first could be compacted before the read, again and again.
+                let response = self.call(client, request).await?;
+                (self.pinned, self.has_moved) = (response.header, true);
+                Ok(response)
+            }
+            outcome => outcome,
+        }
     }
 
     async fn call(&mut self, client: &client::Client, request: RangeRequest) -> Result<RangeResponse, Error> {
         sleep_until(self.next_call).await;
-        let started = Instant::now();
+        let (started, is_one_key) = (Instant::now(), request.range_end.is_empty());
         let response = client.range(RangeRequest { serializable: true, ..request }).await;
         let took = started.elapsed();
         let cost = match &response {
-            Ok(_) => {
+            Ok(response) => {
                 self.fastest = self.fastest.min(took);
-                (took - self.fastest).min(COST_MAX)
+                // The work for one key is known, and a longer duration is only waiting. A range can hide work: its
+                // deleted keys are visited too, and an old server reads values that it does not send.
+                match is_one_key {
+                    true => KIB_COST.mul_f64(response.encoded_len() as f64 / 1024.0),
+                    false => (took - self.fastest).min(COST_MAX),
+                }
             }
             // A read that has timed out may have kept the server busy, unless it was never sent.
             Err(Error::DeadlineExceeded { unanswered: Some(_), .. }) => took.min(COST_MAX) / 4,

@@ -16,17 +16,16 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use usage::Place;
 
-use super::Estimate;
 use super::census::KEY_LEN_MAX;
 use super::tally::{Name, Tally, writer_of};
+use super::{Estimate, KIB_COST};
 
 /// The server works on the watch for one part in this many of the time.
 const DUTY_DIVISOR: u32 = 40;
 
-/// The assumed CPU time of Go's etcd for one response, for one event, and for one KiB.
+/// The assumed CPU time of Go's etcd for one response and for one event.
 const RESPONSE_COST: Duration = Duration::from_micros(150);
 const EVENT_COST: Duration = Duration::from_micros(10);
-const KIB_COST: Duration = Duration::from_micros(5);
 
 /// The length of a slice, unless the watch has to pause for longer.
 const SLICE: Duration = Duration::from_secs(1);
@@ -40,7 +39,7 @@ const STEADY_SECS: f64 = 2.9;
 const EVENTS_PER_RESPONSE_MAX: usize = 512;
 
 /// The time in which a server must confirm that it has created or cancelled the watch.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Each new stream logs in again, which is expensive. The pause grows by this much with each failure in a row.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
