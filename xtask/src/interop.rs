@@ -20,7 +20,7 @@ pub const COMMAND: Command = Command {
 const DIFFERENTIAL: &[&str] =
     &["requests", "strange", "watches", "claims", "proxy", "gateway", "odd-input", "folders", "kills"];
 /// Suites of testing/interop/cases, in one program.
-const CASES: &[&str] = &["etcdctl", "etcdctl-cluster", "etcdutl", "terminal", "shells"];
+const CASES: &[&str] = &["etcdctl", "etcdctl-cluster", "etcdutl", "terminal", "shells", "top"];
 const OTHERS: &[&str] = &["wal", "bolt", "peer", "switch", "tls-clients"];
 
 struct Options {

@@ -36,6 +36,7 @@ mod sick;
 mod socket;
 mod svg;
 mod targets;
+mod top;
 mod work;
 
 use std::path::{Path, PathBuf};
@@ -134,6 +135,7 @@ fn run_row(name: &str, plan: &Plan) -> Outcome<Run> {
         "etcdctl" => etcdctl::run(plan, homes[0]),
         "maintenance" => maintenance::run(plan, homes[0]),
         "million" => million::run(plan, homes[0]),
+        top::ROW => top::run(plan, homes[0]),
         overload::ROW => overload::run(plan, homes[0]),
         "catch-up" => catch_up::run(plan, &homes),
         sick::ROW => sick::run(),

@@ -68,7 +68,7 @@ pub fn puts_beside(
 }
 
 /// Sends paced puts while another thread runs `job`.
-fn puts_during<T: Send>(
+pub fn puts_during<T: Send>(
     endpoint: &Endpoint,
     puts: &mut impl Work,
     per_second: u64,

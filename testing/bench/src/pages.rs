@@ -14,7 +14,8 @@ use crate::{headlines, report, sick, source_root, targets};
 
 /// The page that shows every row.
 const FULL_PAGE: &str = "testing/bench/README.md";
-const PAGES: [&str; 4] = ["README.md", "docs/performance.md", "docs/sick-machine.md", FULL_PAGE];
+const PAGES: [&str; 5] =
+    ["README.md", "docs/performance.md", "docs/sick-machine.md", "docs/top.md", FULL_PAGE];
 
 const END_MARK: &str = "<!-- end -->";
 

@@ -8,6 +8,7 @@
 //! | etcdutl | `testing/interop/etcdutl` | etcdutl on the files of both servers; starts from its output |
 //! | terminal | `testing/interop/terminal` | every command of our tools on a pseudo-terminal, compared with its piped output |
 //! | shells | `src/shells` | our tools in real shells: completion in bash, zsh and fish, snapshots through pipes, and the hints after mistakes |
+//! | top | `src/top` | `etcdctl top` and `etcdutl top` on both servers: tables, the live screen, proxies, permissions and faults |
 //!
 //! All runs use the same history and addresses, so cluster ids, member ids, revisions and terms are equal
 //! too. Durations and time-based ids are masked, and a case can request further masks.
@@ -24,6 +25,7 @@ mod pty;
 mod run;
 mod shells;
 mod terminal;
+mod top;
 mod transcript;
 
 use std::path::{Path, PathBuf};
@@ -49,6 +51,9 @@ pub struct Options {
     /// Compare only the invocations that contain this text
     #[arg(long)]
     pub only: Option<String>,
+    /// Make the suite `top` save a picture of the screen to this SVG file, and run no checks
+    #[arg(long)]
+    pub picture: Option<PathBuf>,
     /// The suites to run (default: all)
     suites: Vec<String>,
 }
@@ -61,12 +66,13 @@ impl Options {
 
 type Suite = (&'static str, fn(&Options) -> Outcome<Tally>);
 
-const SUITES: [Suite; 5] = [
+const SUITES: [Suite; 6] = [
     ("etcdctl", etcdctl::run),
     ("etcdctl-cluster", etcdctl::run_cluster),
     ("etcdutl", etcdutl::run),
     ("terminal", terminal::run),
     ("shells", shells::run),
+    ("top", top::run),
 ];
 
 fn main() -> ExitCode {

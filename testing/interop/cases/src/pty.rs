@@ -49,6 +49,11 @@ impl Pty {
         self.screen.master.write_all(input)
     }
 
+    /// Returns the user's side of the terminal, to type and to resize while the program runs.
+    pub fn keyboard(&self) -> io::Result<File> {
+        self.screen.master.try_clone()
+    }
+
     /// Turns echo on, and types one of the lines whenever the output ends with a colon and a blank.
     pub fn answer_prompts(&mut self, lines: &[u8]) -> io::Result<()> {
         self.screen.answers = lines.split_inclusive(|&byte| byte == b'\n').map(Vec::from).collect();
