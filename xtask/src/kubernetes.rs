@@ -11,7 +11,7 @@ use crate::{Command, Failure};
 
 pub const COMMAND: Command = Command {
     name: "kubernetes",
-    about: "a real control plane on Go's etcd and on ours must do the same [--ha [--quick|--short] [--part NAME]…] [--fill-store [--short]] [--objects] [--measure [--short|--save]] [--next] [--no-encryption] [--matrix] [--upstream DIR] [--etcd PATH --etcdctl PATH] [--reference]",
+    about: "a real control plane on Go's etcd and on ours must do the same [--ha [--quick|--short] [--part NAME]…] [--fill-store [--short]] [--objects] [--page [--screenshot FILE]] [--measure [--short|--save]] [--next] [--no-encryption] [--matrix] [--upstream DIR] [--etcd PATH --etcdctl PATH] [--reference]",
     run: kubernetes,
 };
 
@@ -27,9 +27,14 @@ fn kubernetes(arguments: &[String]) -> Result<(), Failure> {
         "objects"
     } else if given("--measure") {
         "measure"
+    } else if given("--page") {
+        "page"
     } else {
         "run"
     };
+    if ["run", "page"].contains(&out) && !given("--help") {
+        crate::ui::install()?;
+    }
     let mut all: Vec<String> = arguments.to_vec();
     let mut default = |flag: &str, path: PathBuf| {
         if !given(flag) {

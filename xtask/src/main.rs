@@ -22,6 +22,7 @@ mod release;
 mod released;
 mod shell;
 mod tidy;
+mod ui;
 mod upstream;
 
 use std::process::ExitCode;
@@ -53,6 +54,7 @@ const COMMANDS: &[Command] = &[
     interop::COMMAND,
     kubernetes::COMMAND,
     kubernetes_schema::COMMAND,
+    ui::COMMAND,
     deploy::COMMAND,
     outages::COMMAND,
     released::COMMAND,

@@ -44,7 +44,7 @@ mod watch;
 pub use call::{Client, Warning};
 pub use claim::Claim;
 pub use config::{Config, ConnectionState, Windows};
-pub use endpoint::{Address, Endpoint};
+pub use endpoint::{Address, Endpoint, Security};
 pub use error::{Error, code_name};
 pub use http_proxy::HttpProxy;
 pub use keep_alive::KeepAlive;

@@ -17,9 +17,13 @@ calls! {
 
 impl Client {
     pub async fn status(&self, endpoint: &str) -> Result<StatusResponse, Error> {
-        let member = self.dial(endpoint)?;
+        self.dial(endpoint)?.own_status().await
+    }
+
+    /// Returns the status of any endpoint, over this client's connections. For polling a client with one endpoint.
+    pub async fn own_status(&self) -> Result<StatusResponse, Error> {
         let request = StatusRequest { with_conditions: true };
-        member.unary("/etcdserverpb.Maintenance/Status", Repeat::Harmless, request).await
+        self.unary("/etcdserverpb.Maintenance/Status", Repeat::Harmless, request).await
     }
 
     pub async fn hash_kv(&self, endpoint: &str, revision: i64) -> Result<HashKvResponse, Error> {

@@ -92,6 +92,16 @@ impl Session {
         connect(self.config.clone(), endpoints).await
     }
 
+    /// Returns a client for all endpoints that has not logged in yet. Its first call does so.
+    pub fn client_before_login(&self) -> Result<Client, Exit> {
+        new_client(self.config.clone(), &self.endpoints)
+    }
+
+    /// Returns the time limit of one short call.
+    pub fn command_timeout(&self) -> Duration {
+        self.command_timeout
+    }
+
     /// Returns a client for another cluster, with separate TLS options and credentials.
     pub async fn client_elsewhere(
         &self,
@@ -127,13 +137,17 @@ impl Session {
 }
 
 async fn connect(config: Config, endpoints: &[String]) -> Result<Client, Exit> {
-    let endpoints = endpoints.iter().map(|text| Endpoint::parse(text)).collect();
-    let client = Client::new(Config { endpoints, ..config }).map_err(|error| match error {
-        client::Error::Tls(_) => Exit::bad_args(error),
-        error => Exit::new(exit::BAD_CONNECTION, error),
-    })?;
+    let client = new_client(config, endpoints)?;
     client.log_in().await.map_err(|error| Exit::new(exit::BAD_CONNECTION, error))?;
     Ok(client)
+}
+
+fn new_client(config: Config, endpoints: &[String]) -> Result<Client, Exit> {
+    let endpoints = endpoints.iter().map(|text| Endpoint::parse(text)).collect();
+    Client::new(Config { endpoints, ..config }).map_err(|error| match error {
+        client::Error::Tls(_) => Exit::bad_args(error),
+        error => Exit::new(exit::BAD_CONNECTION, error),
+    })
 }
 
 fn set_limits(config: &mut Config, flags: &Flags) -> Result<(), Exit> {

@@ -14,6 +14,7 @@ mod interrupt;
 pub mod log;
 pub mod output;
 mod process;
+mod ui;
 mod unfinished;
 mod usage;
 

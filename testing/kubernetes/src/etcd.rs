@@ -182,12 +182,14 @@ impl Etcd {
     }
 
     fn ctl_of(&self, program: &Path, arguments: &[&str], input: Option<&[u8]>) -> Outcome<Ran> {
+        run(self.point_etcdctl(Command::new(program).args(arguments)), input, COMMAND_LIMIT)
+    }
+
+    /// Sets the variables that make etcdctl use this member.
+    pub fn point_etcdctl<'c>(&self, command: &'c mut Command) -> &'c mut Command {
         let Credentials { authority, certificate, key } = self.credentials("healthcheck-client");
-        let mut command = Command::new(program);
-        command.args(arguments);
         command.env("ETCDCTL_ENDPOINTS", self.client_url()).env("ETCDCTL_CACERT", authority);
-        command.env("ETCDCTL_CERT", certificate).env("ETCDCTL_KEY", key);
-        run(&mut command, input, COMMAND_LIMIT)
+        command.env("ETCDCTL_CERT", certificate).env("ETCDCTL_KEY", key)
     }
 
     /// Reads all keys with this prefix.

@@ -14,6 +14,7 @@ mod measure;
 mod node;
 mod objects;
 mod options;
+mod page;
 mod pki;
 mod process;
 mod steps;
@@ -27,7 +28,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser;
-use support::failure::{During, Outcome, ensure, fail};
+use support::failure::{During, OrFail, Outcome, ensure, fail};
 use support::member::Programs;
 use support::namespaces;
 use support::program::exit_code;
@@ -162,7 +163,7 @@ fn once(
     let done = match options.script() {
         Script::Single { kill_rounds, soak } => {
             let mut bench = Bench::create(&folder, kubernetes, builds)?;
-            let done = steps::all(&mut bench, kill_rounds, soak);
+            let done = steps::all(&mut bench, kill_rounds, soak, options.etcdctl.as_deref());
             finish(&mut bench.transcript, done, &mut record)
             // Dropping `bench` here stops all processes before their logs are printed.
         }
@@ -176,6 +177,13 @@ fn once(
             let mut run = fill_store::Run::new(&mut bench, subject)?;
             let done = run.all(depth);
             record.timeline = run.end(earlier.map_or(&[], |earlier| &earlier.timeline));
+            finish(&mut bench.transcript, done, &mut record)
+        }
+        Script::Page => {
+            let etcdctl = options.etcdctl.as_deref().or_fail("--page needs --etcdctl")?;
+            let screenshot = options.screenshot.clone().filter(|_| subject == Subject::Kelson);
+            let mut bench = Bench::create(&folder, kubernetes, builds)?;
+            let done = page::long(&mut bench, builds, etcdctl, screenshot);
             finish(&mut bench.transcript, done, &mut record)
         }
         Script::Measure { depth } => {

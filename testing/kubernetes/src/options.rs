@@ -69,6 +69,8 @@ pub enum Script {
     Objects,
     /// One control plane on a store that reaches its quota.
     FillStore { depth: Depth },
+    /// One control plane on three members, seen through `etcdctl ui`.
+    Page,
     /// The timings of `docs/kubernetes.md`.
     Measure { depth: Depth },
     /// Three masters. Empty `parts` selects all parts of that depth.
@@ -123,6 +125,12 @@ pub struct Options {
     /// Fill the store up to its quota, and then up to the alarm
     #[arg(long, group = "script", conflicts_with_all = ["quick", "parts"])]
     fill_store: bool,
+    /// Use the page of etcdctl ui in Chromium, on three members and with 100,000 keys in one folder
+    #[arg(long, group = "script", conflicts_with_all = ["quick", "short", "parts"])]
+    page: bool,
+    /// With --page: let the charts fill for three minutes, and write the first screen to this PNG file
+    #[arg(long, requires = "page")]
+    pub screenshot: Option<PathBuf>,
     /// Run three masters; each member and each master fails in turn. Needs network namespaces
     #[arg(long, group = "script")]
     ha: bool,
@@ -165,6 +173,8 @@ impl Options {
             Script::Objects
         } else if self.fill_store {
             Script::FillStore { depth }
+        } else if self.page {
+            Script::Page
         } else if self.measure {
             Script::Measure { depth }
         } else if self.ha {

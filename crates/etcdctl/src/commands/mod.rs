@@ -28,6 +28,7 @@ mod role;
 mod snapshot;
 mod top;
 mod txn;
+mod ui;
 mod user;
 mod version;
 mod watch;
@@ -90,6 +91,7 @@ pub static ROOT: Command = Command {
         &top::TOP,
         &completion::COMPLETION,
         &downgrade::DOWNGRADE,
+        &ui::UI,
         &options::OPTIONS,
         &help::HELP,
     ],

@@ -97,7 +97,8 @@ pub fn ids(text: &str) -> String {
     let parts = text.split_inclusive(|c: char| !c.is_ascii_hexdigit());
     let masked = parts.map(|part| {
         let digits = part.trim_end_matches(|c: char| !c.is_ascii_hexdigit());
-        if is_id(digits) { part.replace(digits, "<id>") } else { part.to_owned() }
+        // The token of `etcdctl ui` has 32 digits.
+        if is_id(digits) || digits.len() == 32 { part.replace(digits, "<id>") } else { part.to_owned() }
     });
     masked.collect()
 }

@@ -10,6 +10,7 @@ mod soak;
 mod stored;
 mod workload;
 
+use std::path::Path;
 use std::time::Duration;
 
 use support::failure::Outcome;
@@ -22,9 +23,20 @@ pub fn start(bench: &mut Bench) -> Outcome {
     create::nodes(bench)
 }
 
-pub fn all(bench: &mut Bench, kill_rounds: usize, soak: Option<Duration>) -> Outcome {
+/// Works like [`start`], and creates objects of the common kinds.
+pub fn start_with_objects(bench: &mut Bench) -> Outcome {
     start(bench)?;
-    create::objects(bench)?;
+    create::objects(bench)
+}
+
+/// `our_etcdctl` serves the page, also for Go's etcd. Without it the page is not tested.
+pub fn all(
+    bench: &mut Bench,
+    kill_rounds: usize,
+    soak: Option<Duration>,
+    our_etcdctl: Option<&Path>,
+) -> Outcome {
+    start_with_objects(bench)?;
     stored::places(bench)?;
     if bench.kubernetes.variant.encrypts {
         stored::encryption(bench)?;
@@ -46,5 +58,8 @@ pub fn all(bench: &mut Bench, kill_rounds: usize, soak: Option<Duration>) -> Out
     listing::compaction(bench)?;
     listing::keys(bench)?;
     restart::everything(bench)?;
+    if let Some(etcdctl) = our_etcdctl {
+        crate::page::short(bench, etcdctl)?;
+    }
     restart::logs(bench)
 }
