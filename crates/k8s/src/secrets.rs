@@ -15,12 +15,13 @@ pub enum Secrets {
     Shown,
 }
 
-/// Annotations in which kubectl, kapp, Rancher and OpenShift repeat the values.
-const COPYING_ANNOTATIONS: [&str; 4] = [
+/// Annotations in which kubectl, kapp, Rancher, OpenShift and Banzai Cloud's library for operators repeat the values.
+const COPYING_ANNOTATIONS: [&str; 5] = [
     "kubectl.kubernetes.io/last-applied-configuration",
     "kapp.k14s.io/original",
     "objectset.rio.cattle.io/applied",
     "openshift.io/token-secret.value",
+    "banzaicloud.com/last-applied",
 ];
 
 /// The kind `Secret` in protobuf, JSON, the two string types of CBOR, and YAML.

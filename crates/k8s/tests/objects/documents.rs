@@ -180,6 +180,15 @@ fn an_embedded_secret_is_masked_but_not_a_reference() {
 }
 
 #[test]
+fn an_encoded_copy_in_a_known_annotation_is_masked() {
+    let mut secret: serde_json::Value = serde_json::from_slice(&secrets()[1]).unwrap();
+    for name in ["banzaicloud.com/last-applied", "objectset.rio.cattle.io/applied"] {
+        secret["metadata"]["annotations"][name] = PASSWORD[1].into();
+    }
+    assert_hidden(b"key", secret.to_string().as_bytes());
+}
+
+#[test]
 fn a_damaged_secret_stays_hidden() {
     for value in secrets() {
         assert_hidden(b"key", &value[..value.len() - 1]);
