@@ -19,6 +19,8 @@ pub struct Census<'s> {
     pub tallies: Tables<Tally<'s>>,
     pub largest: Largest<'s>,
     pub sample: StoredSample,
+    /// The number of times that a place was looked up in the tallies. With many names, that is most of the work.
+    pub lookups: u64,
 }
 
 /// Counts by name, scored by bytes.
@@ -55,6 +57,7 @@ impl<'s> Visitor<'s> for Census<'s> {
     }
 
     fn place(&mut self, place: Place<'s>, counts: Counts) {
+        self.lookups += 1;
         self.tallies.for_place(place, |tally, name| tally.add(name, counts));
     }
 }

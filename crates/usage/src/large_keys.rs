@@ -1,5 +1,6 @@
-//! The keys that were the largest at the last recount, history included.
+//! The largest keys, history included: those of the last recount, and those that one turn has written as much to.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow::{self, Continue};
 
@@ -10,11 +11,11 @@ use crate::hot_keys::KEY_LEN_MAX;
 use crate::report::RANKED_MAX;
 use crate::walk::{Pause, sum_key};
 
-/// Finds the largest keys during a recount.
+/// Finds the largest keys during a recount, or the keys with the most bytes written during a turn.
 #[derive(Default)]
 pub struct Largest<'s> {
     keys: BTreeMap<(u64, &'s [u8]), Counts>,
-    /// The size of the largest key that was dropped.
+    /// Keys of at most this size are ignored.
     threshold_bytes: u64,
 }
 
@@ -60,6 +61,37 @@ impl LargeKeys {
             if let Some(sizes) = sizes.get(key) {
                 row.add(sum_key(sizes, after, pause, |_| ())?, now);
             }
+        }
+        Continue(())
+    }
+
+    /// Returns a search for the keys whose new writes alone are larger than the smallest tracked key.
+    pub fn challengers<'s>(&self) -> Largest<'s> {
+        let smallest = self.rows.values().map(|row| row.stored.bytes).min();
+        let threshold_bytes = smallest.filter(|_| self.rows.len() >= RANKED_MAX).unwrap_or(0);
+        Largest { threshold_bytes, ..Largest::default() }
+    }
+
+    /// Tracks the keys that [`LargeKeys::challengers`] has found, in place of the smallest ones. A store that is never
+    /// compacted is never recounted, so it gets its large keys only here.
+    pub fn admit(
+        &mut self,
+        written: Largest<'_>,
+        sizes: &Sizes,
+        now: Moment,
+        pause: &mut Pause<'_>,
+    ) -> ControlFlow<()> {
+        for ((_, key), written) in written.keys {
+            if let Some(sizes) = sizes.get(key).filter(|_| !self.rows.contains_key(key)) {
+                let mut row = Row::holding(sum_key(sizes, Revision::ZERO, pause, |_| ())?);
+                row.add_activity(written.records, written.live_bytes, now);
+                self.rows.insert(key.to_vec(), row);
+            }
+        }
+        if self.rows.len() > RANKED_MAX {
+            let mut rows: Vec<_> = std::mem::take(&mut self.rows).into_iter().collect();
+            rows.sort_by_key(|(_, row)| Reverse(row.stored.bytes));
+            self.rows.extend(rows.into_iter().take(RANKED_MAX));
         }
         Continue(())
     }

@@ -7,7 +7,7 @@
 //! | by | objects and bytes | writes and growth |
 //! |---|---|---|
 //! | kind, prefix, namespace, part | exact | exact while the name is among the 4,096 that a table tracks |
-//! | key, of at most 1 KiB | exact | exact once a sample of 200 written keys per turn has picked the key, or a recount has found it among the 200 largest |
+//! | key, of at most 1 KiB | exact | exact once a sample of 200 written keys per turn has picked the key, or it is among the 200 largest |
 //! | writer | estimated from 1,024 records, picked by size and read in 16 turns | estimated from 16 puts per turn |
 //! | client | not known | estimated from 256 requests per turn |
 //!

@@ -14,15 +14,18 @@ use crate::counts::{Counts, Moment, Row, Turns};
 use crate::details::{Details, forget_growth};
 use crate::groups::{Groups, Tables};
 use crate::hot_keys::{HotKeys, Merge};
-use crate::large_keys::LargeKeys;
+use crate::large_keys::{LargeKeys, Largest};
 use crate::object::Object;
 use crate::place::Place;
-use crate::report::{OTHER, RANKED_MAX, Ranking, Report};
+use crate::report::{Figures, OTHER, RANKED_MAX, Ranking, Report};
 use crate::walk::{Pause, Visitor, Write, sum_store};
 use crate::writers::{StoredSample, Writers, WrittenSample};
 
 /// A recount defers the next one by this long per record, which bounds their share of the CPU time.
 const RECOUNT_DELAY_MICROS: u64 = 4;
+/// In a store of very many small names, each write to an untracked name calls for a recount. Such a recount is also
+/// deferred by this long per lookup of the last one. A lookup takes about 1.3 µs.
+const SEARCH_DELAY_MICROS: u64 = 32;
 
 /// The counters of one store.
 #[derive(Default)]
@@ -32,6 +35,8 @@ pub struct Tracker {
     /// The compact revision at the last recount, or `None` before the first.
     compact_revision: Option<Revision>,
     next_recount: Duration,
+    /// The earliest time of a recount that only searches for untracked names.
+    next_search: Duration,
     /// Whether writes were compacted before they were counted. The sizes are then wrong until a recount.
     has_gap: bool,
     /// Whether the next turn's report differs even without a write: values remain to be read, or rates fall.
@@ -64,12 +69,20 @@ pub fn count_once(views: &ViewCell, pause: &mut Pause<'_>) -> ControlFlow<(), Us
 }
 
 impl Tracker {
+    /// Starts over if the store has always been empty. Call this before a turn once a snapshot is installed: the keys
+    /// that a new or repaired member receives are neither writes nor growth.
+    pub fn note_snapshot(&mut self) {
+        if self.total.figures(self.now) == Figures::default() {
+            *self = Tracker::default();
+        }
+    }
+
     /// Catches up with the current view. Returns a report, unless nothing changed or the sizes await a recount.
     /// Breaks if `pause` does; the tracker must then be dropped.
     ///
     /// `clients` holds the writes that this member has answered since the last turn.
     ///
-    /// An installed snapshot needs no special handling, because it continues the same history.
+    /// A snapshot that replaces a store with keys needs no special handling, because it continues the same history.
     pub fn turn(
         &mut self,
         views: &ViewCell,
@@ -118,22 +131,26 @@ impl Tracker {
             written: WrittenSample::default(),
             credits,
             keys: self.hot_keys.merge(),
+            largest: self.large_keys.challengers(),
         };
         let after = self.revision.max(sizes.compact_revision());
         self.total.add(sum_store(sizes, after, pause, &mut writes)?, now);
-        let (written, candidates) = (writes.written, writes.keys.candidates);
+        let (written, candidates, largest) = (writes.written, writes.keys.candidates, writes.largest);
         self.hot_keys.admit(&candidates, sizes, now, pause)?;
         self.large_keys.add_writes(sizes, after, now, pause)?;
+        self.large_keys.admit(largest, sizes, now, pause)?;
         self.writers.add_activity(&written, views, now, pause)
     }
 
     fn needs_recount(&mut self, sizes: &Sizes) -> bool {
         self.compact_revision != Some(sizes.compact_revision())
-            || self.groups.each().iter().any(|groups| groups.needs_recount())
+            || (self.now.at >= self.next_search
+                && self.groups.each().iter().any(|groups| groups.needs_recount()))
     }
 
     fn recount(&mut self, sizes: &Sizes, pause: &mut Pause<'_>) -> ControlFlow<()> {
         let mut census = Census::take(sizes, pause)?;
+        self.next_search = self.now.at + Duration::from_micros(census.lookups * SEARCH_DELAY_MICROS);
         match self.compact_revision.replace(sizes.compact_revision()) {
             Some(_) => self.total.correct(census.total, self.now),
             None => (self.total.stored, self.counted_since) = (census.total, self.now.at),
@@ -195,6 +212,7 @@ struct NewWrites<'t, 's, 'c> {
     written: WrittenSample,
     credits: &'t mut Credits<'c>,
     keys: Merge<'t, 's>,
+    largest: Largest<'s>,
 }
 
 impl<'s> Visitor<'s> for NewWrites<'_, 's, '_> {
@@ -208,6 +226,7 @@ impl<'s> Visitor<'s> for NewWrites<'_, 's, '_> {
 
     fn key(&mut self, key: &'s [u8], counts: Counts) {
         self.keys.add(key, counts, self.now);
+        self.largest.offer(key, counts);
     }
 
     fn place(&mut self, place: Place<'s>, counts: Counts) {

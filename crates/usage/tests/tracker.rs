@@ -241,6 +241,54 @@ fn late_names_are_ranked_after_the_tables_overflow() {
 }
 
 #[test]
+fn writes_to_ever_new_prefixes_do_not_keep_the_store_being_recounted() {
+    const KEYS: usize = 5000;
+    let mut member = Member::new();
+    let key = |n: usize| format!("/users/{}{}/state", "u".repeat(1 + n / 100), n % 100);
+    (0..KEYS).for_each(|n| member.put(&key(n), ""));
+    member.turn();
+    let mut recounts = 0;
+    for n in 0..10 {
+        member.put(&key(KEYS + n), "");
+        member.publish();
+        member.now += Duration::from_millis(50);
+        let mut steps = 0;
+        let flow = member.tracker.turn(member.store.cell(), &member.clients, member.now, &mut || {
+            steps += 1;
+            Continue(())
+        });
+        assert!(flow.is_continue());
+        recounts += usize::from(steps > 2 * KEYS);
+    }
+    assert_eq!(recounts, 1);
+}
+
+#[test]
+fn a_large_key_among_many_writes_is_listed_without_a_compaction() {
+    let mut member = Member::new();
+    for round in 0..2 {
+        (0..3000).for_each(|n| member.put(&format!("/app/small/{round}-{n}"), "v"));
+        member.put(&format!("/app/blobs/{round}"), &"v".repeat(10_000));
+        member.turn();
+        member.check_exact_tables();
+        assert!(sizes(find(&member.report.details.keys, &format!("/app/blobs/{round}")))[1] > 10_000);
+    }
+}
+
+#[test]
+fn the_snapshot_that_fills_an_empty_member_is_no_growth() {
+    let mut member = Member::new();
+    for (key, writes) in [("received", 0), ("missed", 1)] {
+        member.put(key, "v");
+        member.install();
+        member.tracker.note_snapshot();
+        member.turn();
+        let total = member.report.total;
+        assert_eq!((total.objects, total.writes, total.growth_bytes > 0), (1 + writes, writes, writes > 0));
+    }
+}
+
+#[test]
 fn samples_find_the_writers_and_the_hot_key_of_a_busy_store() {
     let mut member = Member::new();
     for n in 0..30_000 {

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
@@ -13,6 +14,8 @@ pub struct Usage {
     report: ArcSwapOption<Report>,
     /// The writes that this member has answered since the worker's last turn.
     pub clients: Mutex<ClientWrites>,
+    /// Set by the apply stage before it publishes the view of the member's first snapshot.
+    pub has_snapshot: AtomicBool,
 }
 
 impl Usage {

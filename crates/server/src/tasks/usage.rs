@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use usage::{Report, Tracker};
@@ -55,6 +56,9 @@ impl Worker for UsageWorker {
     fn turn(&mut self, pace: &mut Pace) -> ControlFlow<(), Duration> {
         let now = self.local.clock.elapsed();
         let clients = std::mem::take(&mut *self.store.usage.clients.lock());
+        if self.store.usage.has_snapshot.load(Ordering::Acquire) {
+            self.tracker.note_snapshot();
+        }
         let report = self.tracker.turn(&self.store.views, &clients, now, &mut || pace.after_step())?;
         let writes = report.map_or(0, |report| self.publish(report));
         let is_busy = writes > BUSY_WRITES_PER_SEC * self.interval.as_secs();

@@ -77,6 +77,7 @@ impl ApplyStage {
         self.corrections = corrections(&mut state.cluster, storage_version, &snapshot);
         let members_before: Vec<_> = self.state.cluster.members().map(|member| member.id).collect();
         self.publish_auth(&state.auth);
+        shared.store.usage.has_snapshot.store(true, Ordering::Release);
         let old = self.state.replace_with(state);
         self.free(old);
         shared.files.space.count_tombstones(&shared.store.views.load());
