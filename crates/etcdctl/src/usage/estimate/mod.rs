@@ -35,6 +35,9 @@ use super::{INTERVAL, Server};
 const ANNOUNCEMENT: &str = "This server has no usage counters, so the figures are estimated: by counting key ranges, \
     reading at most 1,500 values, and watching the writes. The reads are paced to cost the server under a tenth of a core.";
 
+const NO_LEADER: &str = "The member that is read has no leader, so it misses the writes of the other members. If they \
+    run, add them to --endpoints.";
+
 /// The time for the announcement to appear before the first read.
 const ANNOUNCEMENT_LEAD: Duration = Duration::from_millis(100);
 
@@ -82,6 +85,7 @@ pub async fn publish(servers: Vec<Server>, sender: &watch::Sender<Arc<Reading>>)
     let send = || sender.send_replace(Arc::new(estimate.findings().reading()));
     send();
     sleep(ANNOUNCEMENT_LEAD).await;
+    estimate.read_status().await;
     let keep_sending = async {
         loop {
             sleep(INTERVAL).await;
@@ -111,6 +115,12 @@ impl Estimate {
     fn leave(&self, at: usize) {
         let next = (at + 1) % self.servers.len();
         let _has_moved_on = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
+    }
+
+    async fn wait_until_left(&self, at: usize) {
+        while self.server().0 == at {
+            sleep(INTERVAL).await;
+        }
     }
 
     /// Returns whether so many calls in a row have failed that each server has had two attempts.
@@ -168,15 +178,44 @@ impl Estimate {
         }
     }
 
-    /// Keeps the sizes of the file up to date. They stay unknown if the server shows them only to root.
     async fn keep_reading_status(&self) -> Infallible {
         loop {
-            let (_, Server { endpoint, client }) = self.server();
-            let status = client.status(endpoint).await.unwrap_or_default();
-            self.findings().status = status;
             sleep(STATUS_INTERVAL).await;
+            self.read_status().await;
         }
     }
+
+    /// Updates the sizes of the file. They stay unknown if the server shows them only to root.
+    ///
+    /// A member that is cut off from its cluster still answers reads and keeps a watch open. So this function also moves
+    /// all calls from a member without a leader to one that has a leader.
+    async fn read_status(&self) {
+        let (_, Server { endpoint, client }) = self.server();
+        let mut status = client.status(endpoint).await.unwrap_or_default();
+        if lacks_leader(&status)
+            && let Some((at, other)) = self.find_server_with_leader().await
+        {
+            self.current.store(at, Ordering::Relaxed);
+            status = other;
+        }
+        self.findings().status = status;
+    }
+
+    async fn find_server_with_leader(&self) -> Option<(usize, StatusResponse)> {
+        for (at, Server { endpoint, client }) in self.servers.iter().enumerate() {
+            let status = client.with_timeout(INTERVAL).status(endpoint).await.unwrap_or_default();
+            // A learner serves no watch.
+            if status.leader != 0 && !status.is_learner {
+                return Some((at, status));
+            }
+        }
+        None
+    }
+}
+
+/// Returns false for the empty status that stands for a failed call.
+fn lacks_leader(status: &StatusResponse) -> bool {
+    status.header.is_some() && status.leader == 0
 }
 
 impl Count {
@@ -202,6 +241,7 @@ impl Findings {
             ..tally::report(count.map(|count| (&count.tally, count.has_sizes)), rates.as_ref())
         });
         let mut notes = vec![ANNOUNCEMENT.to_owned()];
+        notes.extend(lacks_leader(&self.status).then(|| NO_LEADER.to_owned()));
         if count.is_some_and(|count| count.has_moved) {
             notes.push(
                 "The revision of the count was compacted, so the count went on at a newer one.".to_owned(),
@@ -216,6 +256,21 @@ impl Findings {
             notes,
             progress: self.count_progress.clone().or_else(watch_progress),
             error: self.count_error.clone().or_else(|| self.watch_error.clone()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_member_that_says_it_has_no_leader_gets_the_note() {
+        let header = Some(proto::etcdserverpb::ResponseHeader::default());
+        for (header, leader, has_note) in [(header, 0, true), (header, 7, false), (None, 0, false)] {
+            let status = StatusResponse { header, leader, ..StatusResponse::default() };
+            let notes = Findings { status, ..Findings::default() }.reading().notes;
+            assert_eq!(notes.iter().any(|note| note == NO_LEADER), has_note);
         }
     }
 }

@@ -11,6 +11,7 @@ use client::{Client, Error};
 use prost::Message;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse};
+use proto::mvccpb::Event;
 use proto::mvccpb::event::EventType;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -52,6 +53,9 @@ pub struct Writes(VecDeque<Slice>);
 #[derive(Default)]
 struct Slice {
     tally: Tally,
+    /// The writes of huge revisions, such as the deletion of a prefix. One of them uses up the budget and so causes the
+    /// pause, and says nothing about the writes during that pause. So they are not scaled up.
+    singular: Tally,
     cost: Duration,
     /// The revisions of the first and the last event.
     revisions: Option<(i64, i64)>,
@@ -66,6 +70,7 @@ impl Writes {
         let (mut rates, seconds) = (Tally::default(), self.seconds());
         for slice in &self.0 {
             rates.add_later_writes(&slice.tally, (1.0 + slice.missed_ratio) / seconds);
+            rates.add_later_writes(&slice.singular, 1.0 / seconds);
         }
         (!self.0.is_empty()).then_some(rates)
     }
@@ -96,6 +101,10 @@ impl Slice {
         self.cost += RESPONSE_COST + EVENT_COST.mul_f64(events.len() as f64) + KIB_COST.mul_f64(kib);
         let examined = events.iter().step_by(events.len().div_ceil(EVENTS_PER_RESPONSE_MAX).max(1));
         let weight = events.len() as f64 / examined.len() as f64;
+        let revision = |event: &Event| event.kv.as_ref().map(|kv| kv.mod_revision);
+        let is_singular = events.len() > EVENTS_PER_RESPONSE_MAX
+            && events.first().map(revision) == events.last().map(revision);
+        let tally = if is_singular { &mut self.singular } else { &mut self.tally };
         for (event, kv) in examined.filter_map(|event| Some((event, event.kv.as_ref()?))) {
             let (place, writer) = (Place::of(&kv.key), writer_of(&kv.value));
             let kind = place.map(|place| place.kind);
@@ -103,12 +112,12 @@ impl Slice {
             names.extend(Name::of_writer(kind, writer.as_deref()));
             if kv.key.len() <= KEY_LEN_MAX {
                 names.push(Name::Key(kv.key.to_vec()));
-                self.tally.set_key_size(
+                tally.set_key_size(
                     &kv.key,
                     if event.r#type() == EventType::Put { kv.encoded_len() } else { 0 },
                 );
             }
-            self.tally.add_writes(names, weight, writer.as_deref());
+            tally.add_writes(names, weight, writer.as_deref());
             self.revisions =
                 Some((self.revisions.map_or(kv.mod_revision, |(first, _)| first), kv.mod_revision));
         }
@@ -123,18 +132,21 @@ impl Slice {
     }
 }
 
-/// Watches until the future is dropped, on the next server after a failure. Publishes an error that lasts.
+/// Watches until the future is dropped, always on the current server. Publishes an error that lasts.
 pub async fn keep_watching(estimate: &Estimate) -> Infallible {
     let mut failures = 0;
     loop {
         let (at, server) = estimate.server();
-        let Err(error) = watch(&server.client, |slice| {
+        let watching = watch(&server.client, |slice| {
             failures = 0;
             let mut findings = estimate.findings();
             findings.writes.push(slice);
             findings.watch_error = None;
-        })
-        .await;
+        });
+        let error = tokio::select! {
+            Err(error) = watching => error,
+            () = estimate.wait_until_left(at) => continue,
+        };
         failures += 1;
         if estimate.is_lasting(failures) {
             estimate.findings().watch_error = Some(server.explain(&error));
@@ -203,7 +215,7 @@ async fn confirmed<T>(step: impl Future<Output = Result<T, Error>>) -> Result<T,
 
 #[cfg(test)]
 mod tests {
-    use proto::mvccpb::{Event, KeyValue};
+    use proto::mvccpb::KeyValue;
 
     use super::super::tally::report;
     use super::*;
@@ -232,6 +244,16 @@ mod tests {
         assert_eq!((rate(&writes), writes.is_estimated(), writes.is_steady()), (1000.0, true, false));
         (0..10).for_each(|_| writes.push(slice(0..5)));
         assert_eq!((rate(&writes), writes.is_estimated(), writes.is_steady()), (5.0, false, true));
+    }
+
+    #[test]
+    fn a_deleted_prefix_counts_once_however_long_the_pause_is() {
+        let kv = KeyValue { key: "/events/a".into(), mod_revision: 11, ..KeyValue::default() };
+        let events = vec![Event { kv: Some(kv), ..Event::default() }; 30_000];
+        let mut slice = slice(1..11);
+        slice.add(&WatchResponse { events, ..WatchResponse::default() });
+        slice.extend_to(1100);
+        assert_eq!(rate(&Writes([slice].into())), 30_000.0 + 1000.0);
     }
 
     #[test]
