@@ -24,6 +24,9 @@ use super::value;
 const LINE_INTERVAL: Duration = Duration::from_millis(250);
 const LINE_EVENTS_MAX: usize = 50;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// A watch that resumes goes back at most this many revisions. Go's etcd reads all records since the start revision,
+/// whatever their keys, and blocks writes meanwhile. Source: `syncWatchers` in `mvcc/watchable_store.go`.
+const CATCH_UP_REVISIONS_MAX: i64 = 5000;
 
 /// The content of the next line.
 #[derive(Default)]
@@ -32,7 +35,7 @@ struct Pending {
     /// Counts all events since the start, also those that were dropped.
     total: usize,
     is_watching: bool,
-    /// Whether the watch fell behind a compaction, and so missed events.
+    /// Whether the watch has skipped revisions, because they were compacted or too many.
     has_gap: bool,
     error: Option<String>,
 }
@@ -97,7 +100,8 @@ async fn watch_at(
         Ok(response) => response.header.unwrap_or_default().revision,
         Err(error) => return error,
     };
-    let start_revision = *next_revision.get_or_insert(now + 1);
+    let start_revision = pending.get().start_revision(*next_revision, now);
+    *next_revision = Some(start_revision);
     let create = WatchCreateRequest {
         key,
         range_end: prefix_end(prefix).into(),
@@ -127,6 +131,13 @@ async fn watch_at(
 }
 
 impl Pending {
+    /// Returns the revision to watch from, at a member that has reached revision `now`.
+    fn start_revision(&mut self, next_revision: Option<i64>, now: i64) -> i64 {
+        let resumed = next_revision.filter(|next| now - next < CATCH_UP_REVISIONS_MAX);
+        self.has_gap |= resumed != next_revision;
+        resumed.unwrap_or(now + 1)
+    }
+
     fn begin(&mut self) {
         (self.is_watching, self.error) = (true, None);
     }
@@ -174,6 +185,19 @@ mod tests {
     use proto::mvccpb::KeyValue;
 
     use super::*;
+
+    #[test]
+    fn a_watch_of_a_quiet_prefix_does_not_resume_far_back() {
+        for (next_revision, expected) in [
+            (None, (90_001, false)),
+            (Some(89_000), (89_000, false)),
+            (Some(90_005), (90_005, false)),
+            (Some(7), (90_001, true)),
+        ] {
+            let mut pending = Pending::default();
+            assert_eq!((pending.start_revision(next_revision, 90_000), pending.has_gap), expected);
+        }
+    }
 
     #[test]
     fn a_flood_keeps_the_newest_events_and_no_values() {

@@ -76,7 +76,7 @@ export async function showWatch(parameters, isPaused) {
       if (isPaused()) return;
       if (list.isUntouched && !isPressed) list.show(events, true);
       const skipped = line.total > received ? `; ${count(line.total - received)} came too fast to list` : "";
-      update(byId("watch-count"), plural(line.total, "change") + skipped + (line.has_gap ? "; others were compacted before they arrived" : ""));
+      update(byId("watch-count"), plural(line.total, "change") + skipped + (line.has_gap ? "; the watch was interrupted, so others may be missing" : ""));
     });
   } catch (error) {
     if (!signal.aborted) showStatus("critical", messageOf(error));

@@ -11,6 +11,8 @@ import { rowHref } from "./table.js";
 
 /** One writer with half of the writes is highlighted from this rate on. Below it, an idle cluster's leases would be. */
 const FLOOD_PER_SECOND = 10;
+/** A writer with a smaller share of the busiest kind's rate is a bystander: deletes and encrypted objects name no writer. */
+const WRITER_SHARE_MIN = 0.25;
 
 /**
  * @param {Overview} overview
@@ -22,8 +24,9 @@ export function writeSummary({ busiest, reading }, total) {
   /** @param {Row | null} row */
   const isBusy = (row) => (row?.writes_per_second ?? 0) > 0;
   // Kubernetes' objects name their writer. Other programs' keys have only a client, which also covers all of Kubernetes.
-  const hasWriter = isBusy(busiest.writer) && (!isBusy(busiest.kind) || !/[/:]$/.test(busiest.kind?.name ?? ""));
-  const [source, noun] = hasWriter ? [busiest.writer, "writer"] : isBusy(busiest.client) ? [busiest.client, "client"] : [busiest.kind, "prefix"];
+  const isPrefix = isBusy(busiest.kind) && /[/:]$/.test(busiest.kind?.name ?? "");
+  const hasWriter = !isPrefix && (busiest.writer?.writes_per_second ?? 0) > WRITER_SHARE_MIN * (busiest.kind?.writes_per_second ?? 0);
+  const [source, noun] = hasWriter ? [busiest.writer, "writer"] : isBusy(busiest.client) ? [busiest.client, "client"] : [busiest.kind, isPrefix ? "prefix" : "kind"];
   if (!source?.writes_per_second || !total) {
     return [figure, h("p", { class: "lead muted" }, capitalised(reading.progress ?? "Nobody is writing"))];
   }
@@ -35,7 +38,7 @@ export function writeSummary({ busiest, reading }, total) {
   return [
     figure,
     h("p", { id: "busiest", class: share >= 0.5 && source.writes_per_second >= FLOOD_PER_SECOND ? "lead flood" : "lead" },
-      `The ${noun} `, link(source, "source"), noun === "prefix" ? " gets " : " makes ", h("b", {}, percent(share)), " of all writes"),
+      `The ${noun} `, link(source, "source"), source === busiest.kind ? " gets " : " makes ", h("b", {}, percent(share)), " of all writes"),
     h("dl", { class: "places" }, places),
   ];
 }
