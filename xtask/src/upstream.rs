@@ -108,7 +108,9 @@ fn build(project: &Project) -> Result<(), Failure> {
     fs::create_dir_all(&made)?;
     let flags = linker_flags(project.linked_version);
     let mut go = shell::command("go", &["build", "-p", "2", "-trimpath", "-ldflags", &flags, "-o"]);
-    go.arg(&made).args(project.programs.iter().map(|(_, package)| package)).current_dir(&source);
+    // The linker drops the debug information anyway. Other packages keep it, because other builds share them.
+    go.arg(&made).arg("-gcflags=k8s.io/...=-dwarf=false");
+    go.args(project.programs.iter().map(|(_, package)| package)).current_dir(&source);
     // `go.sum` is complete, so Go must not resolve versions again. The user's other flags are kept.
     let user_flags = std::env::var("GOFLAGS").unwrap_or_default();
     go.env("GOFLAGS", format!("{user_flags} -mod=readonly -buildvcs=false").trim());

@@ -9,7 +9,7 @@ use std::process::Command;
 /// Runs the script with stand-ins for all tools, of which one xtask fails. Returns whether it succeeded.
 fn passes(sections: &[&str], failing: &str) -> bool {
     let tools = tempfile::tempdir().unwrap();
-    for tool in ["cc", "make", "git", "go", "ip", "curl", "rustup", "rustc", "apt-get", "sudo"] {
+    for tool in ["cc", "make", "git", "go", "ip", "curl", "npm", "rustup", "rustc", "apt-get", "sudo"] {
         symlink("/bin/true", tools.path().join(tool)).unwrap();
     }
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -31,9 +31,17 @@ fn a_section_passes_only_if_xtask_does() {
 #[test]
 fn sections_that_run_side_by_side_must_all_pass() {
     assert_eq!(
-        ["none", "interop", "deploy", "chaos"]
-            .map(|failing| passes(&["interop", "deploy", "chaos"], failing)),
-        [true, false, false, false]
+        ["none", "interop", "deploy", "chaos", "ui"]
+            .map(|failing| passes(&["interop", "deploy", "chaos", "ui"], failing)),
+        [true, false, false, false, false]
+    );
+}
+
+#[test]
+fn a_build_that_fails_in_the_background_fails_its_section() {
+    assert_eq!(
+        ["none", "ci", "upstream"].map(|failing| passes(&["check", "upstream"], failing)),
+        [true, false, false]
     );
 }
 
