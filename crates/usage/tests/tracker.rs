@@ -268,10 +268,12 @@ fn a_large_key_among_many_writes_is_listed_without_a_compaction() {
     let mut member = Member::new();
     for round in 0..2 {
         (0..3000).for_each(|n| member.put(&format!("/app/small/{round}-{n}"), "v"));
-        member.put(&format!("/app/blobs/{round}"), &"v".repeat(10_000));
+        // The sample of the written keys may pick one of them, but not all.
+        let large = (0..10).map(|n| format!("/app/blobs/{round}-{n}"));
+        large.clone().for_each(|key| member.put(&key, &"v".repeat(10_000)));
         member.turn();
         member.check_exact_tables();
-        assert!(sizes(find(&member.report.details.keys, &format!("/app/blobs/{round}")))[1] > 10_000);
+        large.for_each(|key| assert!(sizes(find(&member.report.details.keys, &key))[1] > 10_000));
     }
 }
 
