@@ -129,7 +129,7 @@ await browser.step("a user sees the keys that the user may read, and a reason fo
   ui = await openUi([first, second, third], "--user=guest:sesame");
   await browser.sees("#writes .notice", /permission denied.*--user/);
   await readsKey("/app/colour", /blue/);
-  await shows("keys?path=", "#key-status", /permission denied.*--user/);
+  await shows("keys?path=", "#key-status", /permission denied.*--user.*type a prefix/);
   await browser.go("watch?prefix=");
   await browser.sees("#watch-status", /permission denied/);
   await kill(ui);

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::metrics::Metrics;
 use super::probe::{Answer, Probe, State};
+use super::repairs::PastRepair;
 
 #[derive(Default)]
 pub struct Cluster {
@@ -29,6 +30,7 @@ pub struct Member {
     pub metrics: Option<Metrics>,
     /// The number of committed entries that the member has not applied.
     pub lag: Option<u64>,
+    pub past_repair: Option<PastRepair>,
 }
 
 /// Whether a member answers this machine. A text is the error of the last call.
@@ -134,6 +136,7 @@ impl Member {
             answer: answer.cloned(),
             metrics: probe.and_then(|probe| probe.metrics.clone()),
             lag: answer.map(|answer| lag(answer, probes)),
+            past_repair: None,
         }
     }
 
@@ -187,6 +190,7 @@ impl Member {
             "round_trip_secs": metrics.and_then(|metrics| metrics.round_trip.mean_secs),
             "conditions": conditions.map(|one| json!({ "text": headline(one), "since": one.since })).collect::<Value>(),
             "last_scrub": status.map(|status| status.last_scrub).filter(|time| *time > 0),
+            "last_repair": self.past_repair.as_ref().map(|repair| repair.seen_secs),
             "scrub_interval_secs": metrics.and_then(|metrics| metrics.scrub_interval_secs),
             "damage_found": metrics.map(|metrics| metrics.damage_found),
             "corrected_pages": metrics.map(|metrics| metrics.corrected_pages),

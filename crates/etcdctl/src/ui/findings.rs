@@ -23,7 +23,7 @@ const COMPACTION_DISCARDS: &str = "A compaction discards all older revisions. Wh
 enum Level {
     Critical,
     Warning,
-    /// The cluster is well, but the page cannot see all of it.
+    /// The cluster is well, but a member was repaired, or the page cannot see all of it.
     Note,
 }
 
@@ -46,6 +46,7 @@ pub fn all(cluster: &Cluster) -> Vec<Finding> {
         findings.extend(cluster.members.iter().filter_map(|member| of_member(cluster, member)));
         findings.extend(nearly_full(cluster));
         findings.extend(conditions(cluster));
+        findings.extend(cluster.members.iter().filter_map(repaired));
         findings.extend(out_of_sight(cluster));
     }
     findings.sort_by_key(|finding| finding.level);
@@ -239,12 +240,25 @@ fn conditions(cluster: &Cluster) -> Vec<Finding> {
             }
         }
     }
+    // A repair restarts its member, so for a moment the peers advise to start or remove that member. The repair's
+    // advice, to wait, must come first.
+    groups.sort_by_key(|(condition, _)| condition.r#type != "Repairing");
     let finding = |(condition, names): (&Condition, Vec<&str>)| {
         let is_critical = matches!(condition.r#type.as_str(), "Damage" | "HashMismatch" | "Reserve");
         let level = if is_critical { Level::Critical } else { Level::Warning };
         Finding::new(level, format!("{}: {}", names.join(", "), headline(condition))).explained_by(condition)
     };
     groups.into_iter().map(finding).collect()
+}
+
+fn repaired(member: &Member) -> Option<Finding> {
+    let error = &member.past_repair.as_ref()?.error;
+    let note = Finding::new(Level::Note, format!("{} has repaired itself", member.name));
+    Some(error.iter().map(|error| format!("error: {error}")).fold(note, Finding::fact).advise(
+        "The member has received the leader's data, and serves again. Damage usually means a failing disk or failing \
+         memory, so check its machine (dmesg). Any damaged files are in member/damaged of its data directory, and can \
+         be deleted.",
+    ))
 }
 
 /// Reports the endpoints and members about which the page can say nothing.
@@ -349,6 +363,15 @@ mod tests {
             member.metrics = Some(Metrics { is_kelson: true, ..Default::default() });
         }
         assert!(all(&cluster).is_empty());
+    }
+
+    #[test]
+    fn a_repair_comes_before_the_peers_reports_of_its_restart() {
+        let mut cluster =
+            cluster(|status| status.conditions = vec![condition("PeerUnreachable", ("peer", "m3"))]);
+        let repairing = Condition { message: "repairing".into(), ..condition("Repairing", ("error", "")) };
+        cluster.members[2].answer.as_mut().unwrap().status.conditions = vec![repairing];
+        assert_eq!(titles(&cluster), ["m3: repairing", "m1, m2: trouble: m3"]);
     }
 
     #[test]

@@ -17,6 +17,7 @@ mod metrics;
 mod monitor;
 mod probe;
 mod query;
+mod repairs;
 mod routes;
 mod value;
 mod watch;

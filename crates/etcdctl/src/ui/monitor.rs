@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use client::{Client, Endpoint, Security};
 use proto::etcdserverpb::{Member, MemberListRequest};
@@ -18,6 +18,7 @@ use super::cluster::Cluster;
 use super::history::History;
 use super::metrics::Metrics;
 use super::probe::{self, Answer, Probe, State};
+use super::repairs::Repairs;
 use crate::usage::Source;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
@@ -69,6 +70,7 @@ pub struct Monitor {
     /// The source of the usage tables, and its endpoints.
     usage: Option<(Source, Vec<String>)>,
     history: History,
+    repairs: Repairs,
     publisher: watch::Sender<Arc<Snapshot>>,
 }
 
@@ -109,6 +111,7 @@ impl Monitor {
             in_flight: BTreeSet::new(),
             usage: None,
             history: History::default(),
+            repairs: Repairs::default(),
             publisher,
         };
         (monitor, snapshots)
@@ -243,7 +246,8 @@ impl Monitor {
             // The first note says what is read from a server that has no counters.
             reading.notes.iter().take(1).for_each(|note| cobra::print_diagnostic(top::escape_message(note)));
         }
-        let cluster = Cluster::new(self.cluster_id, &self.members, &self.probes);
+        let mut cluster = Cluster::new(self.cluster_id, &self.members, &self.probes);
+        self.repairs.update(&mut cluster, UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
         self.history.add(&cluster, &reading);
         let snapshot =
             Snapshot { cluster, history: self.history.clone(), reading, reader: self.reader.clone() };

@@ -17,6 +17,7 @@
  * @property {number | null} round_trip_secs
  * @property {{text: string, since: string}[]} conditions
  * @property {number | null} last_scrub Seconds since 1970.
+ * @property {number | null} last_repair Seconds since 1970.
  * @property {number | null} scrub_interval_secs
  * @property {number | null} damage_found
  * @property {number | null} corrected_pages

@@ -58,5 +58,6 @@ export function plural(number, noun) {
 
 /** @param {string} text */
 export function capitalised(text) {
-  return text.charAt(0).toUpperCase() + text.slice(1);
+  // Names such as etcdctl and etcdserver keep their spelling.
+  return text.startsWith("etcd") ? text : text.charAt(0).toUpperCase() + text.slice(1);
 }

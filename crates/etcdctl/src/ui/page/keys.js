@@ -151,7 +151,8 @@ function showStatus(own) {
   const text = own.total === null ? "Reading"
     : own.filter ? `${count(found)} found in ${isWhole ? "" : `${count(own.scanned)} of `}${plural(own.total, "key")}`
     : `${plural(own.total, "key")}${isWhole ? "" : `; the first ${count(found)} rows are loaded`}`;
-  update(byId("key-status"), own.error === null ? text : h("span", { class: "error" }, own.error));
+  const advice = own.error?.includes("permission denied") ? ". Or type a prefix that this user may read, and press Enter." : "";
+  update(byId("key-status"), own.error === null ? text : h("span", { class: "error" }, own.error + advice));
   update(byId("key-more"), own.error === null ? "Search further" : "Try again");
   byId("key-more").hidden = own.error === null && !isAtScanLimit(own);
 }

@@ -51,7 +51,7 @@ function states(member) {
 }
 
 /**
- * Describes the last scrub, and the damage that was found and corrected since the member's start.
+ * Describes the last scrub, a repair, and the damage that was found and corrected since the member's start.
  * @param {Member} member
  */
 function care(member) {
@@ -66,5 +66,6 @@ function care(member) {
   }
   const isRepairing = member.conditions.some(({ text }) => text.startsWith("repairing"));
   if (isRepairing) return [h("div", {}, "Refills itself from the leader"), h("small", {}, scrub)];
-  return [h("div", {}, scrub), member.damage_found === 0 && member.last_scrub !== null && h("small", {}, "No damage found since its start")];
+  if (member.last_repair === null) return scrub;
+  return [h("div", { class: "state warning" }, `Repaired ${duration(Date.now() / 1000 - member.last_repair)} ago`), h("small", {}, `${scrub}. Check its disk.`)];
 }
