@@ -7,7 +7,7 @@ use cobra::{Exit, Flag, Flags, exit};
 use crate::print;
 use crate::reading::Reading;
 use crate::table::{Sort, Table};
-use crate::view::View;
+use crate::view::{By, View};
 
 pub mod flags {
     use super::Flag;
@@ -15,7 +15,7 @@ pub mod flags {
     pub const BY: Flag =
         Flag::text("by", "kind", "what the rows are: kind, namespace, key, writer or client");
     pub const KIND: Flag =
-        Flag::text("kind", "", "show only this kind or prefix; needs a --by other than kind");
+        Flag::text("kind", "", "show only this kind or prefix, by namespace unless --by is given");
     pub const NAMESPACE: Flag =
         Flag::text("namespace", "", "show only this namespace; needs --by kind or --by key");
     pub const SORT: Flag = Flag::text(
@@ -63,14 +63,9 @@ impl Options {
         let sort = Sort::parse(&flags.text("sort")).ok_or_else(|| {
             Exit::bad_args("--sort must be notable, name, objects, live, history, writes or growth")
         })?;
-        let given = ["by", "kind", "namespace"].into_iter().filter(|name| flags.changed(name));
-        let given: Vec<(&str, String)> = given.map(|name| (name, flags.text(name))).collect();
-        let view = View::from_pairs(given.iter().map(|(name, value)| (*name, &value[..]))).ok_or_else(|| {
-            Exit::bad_args(
-                "--by must be kind, namespace, key, writer or client. --kind needs a --by other than kind, and \
-                 --namespace needs --by kind or --by key",
-            )
-        })?;
+        let given = |name| flags.changed(name).then(|| flags.text(name));
+        let view = view(given("by").as_deref(), given("kind").as_deref(), given("namespace").as_deref())
+            .map_err(Exit::bad_args)?;
         let is_limited = output == Output::Text || flags.changed("limit");
         let limit = if is_limited { usize::try_from(flags.uint("limit")).unwrap_or(0) } else { 0 };
         Ok(Options { view, sort, limit, output })
@@ -94,4 +89,26 @@ impl Options {
         let render = if self.is_json() { print::json } else { print::text };
         cobra::print(render(reading, &table).as_bytes());
     }
+}
+
+/// Returns the view that `--by`, `--kind` and `--namespace` select. Without `--by`, the rows are the scope's parts.
+pub(crate) fn view(
+    by: Option<&str>,
+    kind: Option<&str>,
+    namespace: Option<&str>,
+) -> Result<View, &'static str> {
+    let by = match (by, kind, namespace) {
+        (Some(name), ..) => By::parse(name).ok_or("--by must be kind, namespace, key, writer or client")?,
+        (None, None, _) => By::Kind,
+        (None, Some(_), None) => By::Namespace,
+        (None, Some(_), Some(_)) => By::Key,
+    };
+    let pairs = [("by", Some(by.name())), ("kind", kind), ("namespace", namespace)];
+    View::from_pairs(pairs.into_iter().filter_map(|(field, name)| Some((field, name?)))).ok_or(
+        match (kind, namespace) {
+            (_, None) => "--kind needs --by namespace, key, writer or client",
+            (None, Some(_)) => "--namespace needs --by kind or --by key",
+            (Some(_), Some(_)) => "--kind together with --namespace needs --by key",
+        },
+    )
 }

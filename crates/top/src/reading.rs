@@ -7,6 +7,9 @@ use crate::figures::{self, UNKNOWN};
 use crate::text::escape_message;
 use crate::view::By;
 
+/// From this share of the quota on, `top` warns, as the alert `EtcdQuotaNearlyFull` does.
+const NEARLY_FULL: f64 = 0.9;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Origin {
     /// The counters of a Kelson member.
@@ -39,6 +42,24 @@ pub struct Reading {
 impl Reading {
     pub fn is_complete(&self) -> bool {
         self.report.is_some() && self.progress.is_none()
+    }
+
+    /// Returns a warning if the store is at or near its quota.
+    pub fn quota_warning(&self) -> Option<String> {
+        let report = self.report.as_ref().filter(|report| report.quota_bytes > 0)?;
+        // Kelson applies the quota to the bytes in use, and Go's etcd to the size of the file.
+        let (subject, bytes) = match self.origin {
+            Origin::Sample => ("database file", report.db_size_bytes),
+            Origin::Counters | Origin::File => ("store", report.db_size_in_use_bytes),
+        };
+        let share = bytes as f64 / report.quota_bytes as f64;
+        (share >= NEARLY_FULL).then(|| {
+            format!(
+                "The {subject} is at {:.0} % of its quota, and may refuse writes: see \"etcdctl endpoint status \
+                 --cluster\". The table by writer shows whose objects fill it.",
+                share * 100.0
+            )
+        })
     }
 
     /// Returns everything except the tables.

@@ -84,7 +84,7 @@ impl Table {
         rows.sort_by(|a, b| compare(a, b, sort, view.by).then_with(|| a.name.cmp(&b.name)));
         Table {
             view: view.clone(),
-            remark: (rows.is_empty() && reading.is_complete()).then(|| remark(reading.origin, view)),
+            remark: (rows.is_empty() && reading.is_complete()).then(|| remark(reading.origin, report, view)),
             rows,
             whole,
             estimated: estimated(reading, view),
@@ -253,7 +253,10 @@ fn estimated(reading: &Reading, View { by, scope }: &View) -> Vec<Column> {
     columns.into_iter().filter_map(|(column, is_estimated)| is_estimated.then_some(column)).collect()
 }
 
-fn remark(origin: Origin, view: &View) -> &'static str {
+fn remark(origin: Origin, report: &UsageReport, view: &View) -> &'static str {
+    if view.scope.kind.as_ref().is_some_and(|kind| report.kinds.iter().all(|row| row.kind != *kind)) {
+        return "The table by kind has no row of this name. Its names look like configmaps or /apisix/routes/.";
+    }
     match (view.by, origin) {
         (By::Client, Origin::File) => "A file does not record which client wrote a key.",
         (By::Client, Origin::Sample) => "This server does not count writes by client.",

@@ -179,6 +179,41 @@ fn every_view_that_a_row_opens_can_be_named_by_its_pairs() {
 }
 
 #[test]
+fn a_scope_without_by_is_broken_down_into_its_parts() {
+    let by = |by, kind, namespace| crate::options::view(by, kind, namespace).map(|view| view.by);
+    assert_eq!(by(None, None, Some("shop")), Ok(By::Kind));
+    assert_eq!(by(None, Some("pods"), None), Ok(By::Namespace));
+    assert_eq!(by(None, Some("pods"), Some("shop")), Ok(By::Key));
+    assert!(by(Some("kinds"), None, None).unwrap_err().starts_with("--by must"));
+    assert!(by(Some("kind"), Some("pods"), None).unwrap_err().starts_with("--kind needs"));
+    assert!(by(Some("writer"), None, Some("shop")).unwrap_err().starts_with("--namespace needs"));
+}
+
+#[test]
+fn a_misspelt_kind_is_told_from_a_kind_without_listed_parts() {
+    let remark = |kind| {
+        let view = crate::options::view(None, Some(kind), None).unwrap();
+        Table::new(&example(), &view, Sort::Name).remark.unwrap()
+    };
+    assert!(
+        remark("Event").contains("no row of this name") && remark("events").starts_with("Only the largest")
+    );
+}
+
+#[test]
+fn a_full_store_gets_a_warning_and_free_pages_count_only_on_etcd() {
+    let mut reading = example();
+    reading.report.as_mut().unwrap().db_size_bytes = 8192 * MIB as i64;
+    assert_eq!(reading.quota_warning(), None);
+    let sampled = Reading { origin: Origin::Sample, ..reading.clone() };
+    assert!(screen(&mut state(sampled), (80, 24)).contains("The database file is at 100 % of its quota"));
+    reading.report.as_mut().unwrap().db_size_in_use_bytes = 7800 * MIB as i64;
+    assert!(reading.quota_warning().unwrap().starts_with("The store is at 95 %"));
+    reading.report.as_mut().unwrap().quota_bytes = 0;
+    assert_eq!(reading.quota_warning(), None);
+}
+
+#[test]
 fn no_control_character_reaches_any_output() {
     assert_eq!(escape(b"a\\\x1b\xff\xe2\x80\xae\xc3\xa9"), r"a\\\x1b\xff\u{202e}é");
     let reading = named(HOSTILE);

@@ -86,6 +86,7 @@ async fn print_once(mut readings: Receiver<Arc<Reading>>, options: &Options) -> 
                 .iter()
                 .filter(|note| Some(*note) != announcement.as_ref())
                 .for_each(|note| tell(note));
+            reading.quota_warning().as_deref().into_iter().for_each(tell);
             return Ok(());
         }
         if reading.origin == Origin::Sample && announcement.is_none() {

@@ -16,8 +16,8 @@ const HINTS: &[(&str, &str)] = &[
         "database space exceeded",
         "a database has reached its quota, or a disk is nearly full: \"etcdctl endpoint status --cluster\" gives the \
          cause and the next step, and \"etcdctl top\" shows what fills the store. \
-         With Go's etcd, run \"etcdctl compaction REVISION\" with the revision from \"etcdctl \
-         endpoint status -w fields\", then \"etcdctl defrag --cluster\" and \"etcdctl alarm disarm\"",
+         With Go's etcd, delete any unneeded keys, run \"etcdctl compaction REVISION\" with the revision from \
+         \"etcdctl endpoint status -w fields\", then \"etcdctl defrag --cluster\" and \"etcdctl alarm disarm\"",
     ),
     (
         "etcdserver: too many requests",

@@ -27,8 +27,11 @@ fn run(invocation: &Invocation) -> Outcome {
     let flags = &invocation.flags;
     let options = Options::read(flags)?;
     let given = path(&invocation.args[0]);
-    let file = if given.is_dir() { db_path(&given) } else { given };
-    must_exist(&file).map_err(Exit::error)?;
+    let is_dir = given.is_dir();
+    let file = if is_dir { db_path(&given) } else { given };
+    let hint =
+        is_dir.then(|| "pass the member's --data-dir, which contains the directory \"member\"".to_owned());
+    must_exist(&file).map_err(|error| Exit::error(error).with_hint(hint))?;
     let report = usage::count(&file, lock_wait(flags)).map_err(|error| {
         let hint = match error {
             HistoryError::Open(OpenError::Locked { .. }) => {

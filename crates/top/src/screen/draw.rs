@@ -159,16 +159,17 @@ fn help(palette: &Palette) -> Vec<Line<'static>> {
     HELP.into_iter().map(line).collect()
 }
 
-/// Returns the error, the progress and the notes, in that order.
+/// Returns the error, the warning, the progress and the notes, in that order.
 fn messages(reading: &Reading, room: usize, palette: &Palette) -> Vec<Line<'static>> {
     let retrying = if reading.report.is_some() { "Not up to date, retrying" } else { "Retrying" };
     let error = reading.error.iter().map(|error| (format!("{retrying}: {error}"), palette.error));
     let progress = reading.progress.iter().map(|progress| (progress.clone(), palette.accent));
+    let warning = reading.quota_warning().map(|warning| (warning, palette.busy));
     let notes = reading.notes.iter().map(|note| (note.clone(), DIM));
     let lines = |(text, style): (String, Style)| {
         wrap(&escape_message(&text), room).into_iter().map(move |line| Line::styled(line, style))
     };
-    error.chain(progress).chain(notes).flat_map(lines).collect()
+    error.chain(warning).chain(progress).chain(notes).flat_map(lines).collect()
 }
 
 fn footer(state: &State, room: usize, palette: &Palette) -> Line<'static> {
