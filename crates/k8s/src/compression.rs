@@ -6,9 +6,9 @@
 
 use std::borrow::Cow;
 use std::fmt;
-use std::io::Read;
 
-use flate2::bufread::DeflateDecoder;
+use miniz_oxide::inflate::TINFLStatus;
+use miniz_oxide::inflate::core::{DecompressorOxide, decompress, inflate_flags};
 use prost::encoding::decode_varint;
 
 pub const PREFIX: &[u8] = b"\0k8s";
@@ -17,6 +17,10 @@ const DEFLATE: u8 = 1;
 
 /// The largest value that is inflated. Kubernetes compresses no more than 1,472 KiB, but may raise that limit.
 pub const INFLATED_SIZE_MAX: usize = 2 << 20;
+
+/// Go's encoder writes one block per 64 KiB. An empty block has ten bits and takes 4 µs to read, so a value that
+/// consists of them would take seconds.
+const BLOCKS_MAX: usize = 256;
 
 pub enum Frame<'v> {
     Stored(&'v [u8]),
@@ -76,13 +80,28 @@ impl<'v> Frame<'v> {
     pub fn inflate_start(&self, len: usize) -> Result<Cow<'v, [u8]>, FrameError> {
         match *self {
             Frame::Stored(value) => Ok(Cow::Borrowed(value)),
-            Frame::Deflated { size, stream } => {
-                // One more byte reveals a stream that is longer than declared.
-                let len = len.min(size + 1);
-                let mut value = Vec::with_capacity(len);
-                let read = DeflateDecoder::new(stream).take(len as u64).read_to_end(&mut value);
-                read.map(|_| Cow::Owned(value)).map_err(|_| FrameError::Malformed)
-            }
+            // One more byte reveals a stream that is longer than declared.
+            Frame::Deflated { size, stream } => inflate(stream, len.min(size + 1)).map(Cow::Owned),
         }
     }
+}
+
+/// Returns the first `len` bytes that a raw DEFLATE stream holds, or all if it holds fewer.
+fn inflate(mut stream: &[u8], len: usize) -> Result<Vec<u8>, FrameError> {
+    const FLAGS: u32 = inflate_flags::TINFL_FLAG_USING_NON_WRAPPING_OUTPUT_BUF
+        | inflate_flags::TINFL_FLAG_STOP_ON_BLOCK_BOUNDARY;
+    let (mut inflater, mut value, mut filled) = (DecompressorOxide::new(), vec![0; len], 0);
+    for _ in 0..BLOCKS_MAX {
+        let (status, read, written) = decompress(&mut inflater, stream, &mut value, filled, FLAGS);
+        (stream, filled) = (stream.get(read..).ok_or(FrameError::Malformed)?, filled + written);
+        match status {
+            TINFLStatus::BlockBoundary => {}
+            TINFLStatus::Done | TINFLStatus::HasMoreOutput => {
+                value.truncate(filled);
+                return Ok(value);
+            }
+            _ => break,
+        }
+    }
+    Err(FrameError::Malformed)
 }

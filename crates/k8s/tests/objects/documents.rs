@@ -146,6 +146,8 @@ fn a_bad_frame_is_explained() {
         (deflated(3 << 20, JSON), "it would inflate to more than 2 MiB"),
         (deflated(10, JSON), "it is malformed"),
         (b"\0k8s".to_vec(), "it is malformed"),
+        // The size 0, and 400 empty blocks before the final one.
+        (frame(1, &[&[0][..], &[2, 8, 0x20, 0x80, 0].repeat(100), &[3, 0]].concat()), "it is malformed"),
     ] {
         assert!(shown(&value).starts_with(&format!("# compressed by Kubernetes, but {reason}\n!!binary")));
         assert_eq!(Document::decode(b"key", &value, Secrets::Masked).content, Content::Withheld);
