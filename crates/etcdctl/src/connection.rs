@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Client, Config, Endpoint, HttpProxy, Tls, Warning};
+use client::{Client, Config, Endpoint, HttpProxy, Security, Tls, Warning};
 use cobra::{Exit, Flags, Invocation, exit, print_diagnostic};
 use tokio::time::Instant;
 
@@ -136,6 +136,18 @@ impl Session {
     }
 }
 
+/// Returns false for a member's URL that would carry a password or token in clear, although the operator chose TLS.
+pub fn may_dial(client: &Client, url: &str) -> bool {
+    let config = client.config();
+    let uses_tls = |endpoint: &Endpoint| match endpoint.security() {
+        Security::Plain => false,
+        Security::Tls => true,
+        Security::AsConfigured => config.tls.is_some(),
+    };
+    let has_secret = config.user.is_some() || config.token.is_some();
+    !has_secret || uses_tls(&Endpoint::parse(url)) || !client.endpoints().any(uses_tls)
+}
+
 async fn connect(config: Config, endpoints: &[String]) -> Result<Client, Exit> {
     let client = new_client(config, endpoints)?;
     client.log_in().await.map_err(|error| Exit::new(exit::BAD_CONNECTION, error))?;
@@ -174,4 +186,19 @@ fn warn(warning: &Warning<'_>) {
         ("error", warning.error.clone()),
     ];
     log::line("warn", Some("etcd-client"), "client/call.rs", "retrying of unary invoker failed", &fields);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_for_a_tls_endpoint_is_not_sent_in_clear() {
+        let client = |url, user| Client::new(Config { user, ..Config::to([url]) }).unwrap();
+        let user = || Some(("root".to_owned(), "sesame".to_owned()));
+        assert!(!may_dial(&client("https://a.test:1", user()), "http://b.test:1"));
+        assert!(may_dial(&client("https://a.test:1", user()), "https://b.test:1"));
+        assert!(may_dial(&client("http://a.test:1", user()), "http://b.test:1"));
+        assert!(may_dial(&client("https://a.test:1", None), "http://b.test:1"));
+    }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use client::{Client, Endpoint, Security};
+use client::Client;
 use proto::etcdserverpb::{Member, MemberListRequest};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -19,6 +19,7 @@ use super::history::History;
 use super::metrics::Metrics;
 use super::probe::{self, Answer, Probe, State};
 use super::repairs::Repairs;
+use crate::connection::may_dial;
 use crate::usage::Source;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
@@ -281,18 +282,6 @@ async fn send(client: &Client, call: Call, round: u64) -> Outcome {
     }
 }
 
-/// Returns false for a member's URL that would carry a password or token in clear, although the operator chose TLS.
-fn may_dial(client: &Client, url: &str) -> bool {
-    let config = client.config();
-    let uses_tls = |endpoint: &Endpoint| match endpoint.security() {
-        Security::Plain => false,
-        Security::Tls => true,
-        Security::AsConfigured => config.tls.is_some(),
-    };
-    let has_secret = config.user.is_some() || config.token.is_some();
-    !has_secret || uses_tls(&Endpoint::parse(url)) || !client.endpoints().any(uses_tls)
-}
-
 /// Returns the member to read from. Waits until every given endpoint has answered or failed once.
 pub async fn reader(snapshots: &Snapshots) -> Result<Reader, String> {
     let mut snapshots = snapshots.clone();
@@ -315,22 +304,5 @@ pub async fn replaced(snapshots: &mut Snapshots, reader: &Reader) {
 impl Reader {
     pub fn explain(&self, error: &client::Error) -> String {
         probe::explain(&self.url, error)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use client::Config;
-
-    use super::*;
-
-    #[test]
-    fn a_password_for_a_tls_endpoint_is_not_sent_in_clear() {
-        let client = |url, user| Client::new(Config { user, ..Config::to([url]) }).unwrap();
-        let user = || Some(("root".to_owned(), "sesame".to_owned()));
-        assert!(!may_dial(&client("https://a.test:1", user()), "http://b.test:1"));
-        assert!(may_dial(&client("https://a.test:1", user()), "https://b.test:1"));
-        assert!(may_dial(&client("http://a.test:1", user()), "http://b.test:1"));
-        assert!(may_dial(&client("https://a.test:1", None), "http://b.test:1"));
     }
 }

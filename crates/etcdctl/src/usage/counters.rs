@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use top::Reading;
 
-use super::Server;
+use super::{NO_LEADER, Server, lacks_leader};
 
 /// After the first report, the other endpoints get this long to answer.
 const GRACE: Duration = Duration::from_millis(300);
@@ -36,8 +36,12 @@ pub enum Round {
 }
 
 enum Answer {
-    /// A report, and the number of the cluster's members if it is known.
-    Report(Box<UsageReport>, Option<usize>),
+    Report {
+        report: Box<UsageReport>,
+        /// The number of the cluster's members, if it is known.
+        members: Option<usize>,
+        lacks_leader: bool,
+    },
     Counting,
     NoCounters,
     Failed(Error),
@@ -73,7 +77,7 @@ impl Members {
             let Some(Ok((at, answer))) = joined else { return self.conclude(answers) };
             self.pending.remove(&at);
             let grace = match answer {
-                Answer::Report(..) => Some(GRACE),
+                Answer::Report { .. } => Some(GRACE),
                 Answer::Failed(Error::DeadlineExceeded { .. }) => None,
                 Answer::Failed(ref error) if error.code() == Some(Code::Unavailable) => None,
                 Answer::Counting | Answer::NoCounters | Answer::Failed(_) => Some(GRACE_WITHOUT_REPORT),
@@ -87,12 +91,14 @@ impl Members {
         let (mut reports, mut member_count, mut missing) = (Vec::new(), None, Vec::new());
         let (mut is_counting, mut without_counters, mut rest, mut errors) =
             (false, Vec::new(), Vec::new(), Vec::new());
+        let mut all_lack_leader = true;
         for (at, server) in self.servers.iter().enumerate() {
             let answer = answers.remove(&at);
             if matches!(answer, Some(Answer::NoCounters)) { &mut without_counters } else { &mut rest }
                 .push(server.clone());
             let reason = match answer {
-                Some(Answer::Report(report, members)) => {
+                Some(Answer::Report { report, members, lacks_leader }) => {
+                    all_lack_leader &= lacks_leader;
                     reports.push(*report);
                     member_count = member_count.or(members);
                     continue;
@@ -114,7 +120,10 @@ impl Members {
             missing.push(format!("{} {reason}", server.endpoint));
         }
         match merge(reports, member_count, &missing) {
-            Some(reading) => Round::Counted(Box::new(reading)),
+            Some(mut reading) => {
+                reading.notes.extend(all_lack_leader.then(|| NO_LEADER.to_owned()));
+                Round::Counted(Box::new(reading))
+            }
             None if is_counting => Round::Counting,
             None if !without_counters.is_empty() => Round::NoCounters([without_counters, rest].concat()),
             None => {
@@ -129,8 +138,15 @@ async fn ask(Server { endpoint, client }: &Server) -> Answer {
     match client.usage(endpoint).await {
         Ok(report) => {
             let quick = client.with_timeout(GRACE);
-            let list = quick.member_list(MemberListRequest { linearizable: false }).await;
-            Answer::Report(Box::new(report), list.ok().map(|list| list.members.len()))
+            let (list, status) = tokio::join!(
+                quick.member_list(MemberListRequest { linearizable: false }),
+                quick.own_status()
+            );
+            Answer::Report {
+                report: Box::new(report),
+                members: list.ok().map(|list| list.members.len()),
+                lacks_leader: lacks_leader(&status.unwrap_or_default()),
+            }
         }
         Err(error) => match error.code() {
             Some(Code::Unimplemented) => Answer::NoCounters,

@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use client::Client;
 use cobra::Exit;
-use proto::etcdserverpb::MemberListRequest;
+use proto::etcdserverpb::{MemberListRequest, StatusResponse};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use top::Reading;
 
 use self::counters::{Members, Round};
-use crate::connection::Session;
+use crate::connection::{Session, may_dial};
 use crate::hints;
 
 /// The time between two readings.
@@ -30,6 +30,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 const NEEDS_ALL_KEYS: &str = "the usage covers all keys, so pass a --user who may read them all: root, or a user \
     whose role was given \"etcdctl role grant-permission ROLE read '' --prefix\"";
+
+const NO_LEADER: &str = "The member that is read has no leader, so it misses the writes of the other members. If they \
+    run, add them to --endpoints.";
 
 /// Publishes about one reading per second until it is dropped.
 pub struct Source {
@@ -85,7 +88,7 @@ pub async fn endpoints(session: &Session, client: &Client, is_cluster: bool) -> 
         })?;
         for member in list.members {
             if !member.client_ur_ls.iter().any(|url| endpoints.contains(url)) {
-                endpoints.extend(member.client_ur_ls.into_iter().next());
+                endpoints.extend(member.client_ur_ls.into_iter().find(|url| may_dial(&client, url)));
             }
         }
     }
@@ -118,6 +121,11 @@ async fn wait_for_counters(members: &mut Members) -> Reading {
             return *reading;
         }
     }
+}
+
+/// Returns false for the empty status that stands for a failed call.
+fn lacks_leader(status: &StatusResponse) -> bool {
+    status.header.is_some() && status.leader == 0
 }
 
 impl Server {

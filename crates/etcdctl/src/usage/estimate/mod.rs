@@ -29,14 +29,11 @@ use self::census::Census;
 use self::reader::Reader;
 use self::tally::Tally;
 use self::writes::Writes;
-use super::{INTERVAL, Server};
+use super::{INTERVAL, NO_LEADER, Server, lacks_leader};
 
 /// The first note of every reading.
 const ANNOUNCEMENT: &str = "This server has no usage counters, so the figures are estimated: by counting key ranges, \
     reading at most 1,500 values, and watching the writes. The reads are paced to cost the server under a tenth of a core.";
-
-const NO_LEADER: &str = "The member that is read has no leader, so it misses the writes of the other members. If they \
-    run, add them to --endpoints.";
 
 /// The time for the announcement to appear before the first read.
 const ANNOUNCEMENT_LEAD: Duration = Duration::from_millis(100);
@@ -211,11 +208,6 @@ impl Estimate {
         }
         None
     }
-}
-
-/// Returns false for the empty status that stands for a failed call.
-fn lacks_leader(status: &StatusResponse) -> bool {
-    status.header.is_some() && status.leader == 0
 }
 
 impl Count {

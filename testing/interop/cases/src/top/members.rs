@@ -33,6 +33,7 @@ pub fn check(options: &Options, folder: &Path) -> Outcome {
     let table = WAIT.until_ok(|| {
         let table = members[2].etcdctl_json(&[&endpoints, "top", "--cluster", "--command-timeout=24h"])?;
         ensure!(table["total"]["objects"].as_u64() > Some(0), "no figures without a quorum: {table}");
+        ensure!(table["notes"].to_string().contains("has no leader"), "the lost quorum has no note: {table}");
         Ok(table)
     })?;
     for member in &members[..2] {
