@@ -46,6 +46,10 @@ fn has_value(member: &Member) -> Outcome {
 fn is_repaired(member: &mut Member) -> Outcome {
     member.wait_for_lines(1, &[REPAIRED])?;
     member.wait_for_write()?;
+    ensure!(
+        member.metric("kelson_last_repair_timestamp_seconds", &[])? > 0.0,
+        "the metrics do not show the repair"
+    );
     has_value(member)
 }
 

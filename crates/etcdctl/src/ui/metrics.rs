@@ -16,6 +16,8 @@ pub struct Metrics {
     /// Bad pages and log segments that the scrubber has found since the member's start.
     pub damage_found: f64,
     pub corrected_pages: f64,
+    /// Seconds since 1970, or 0 if the member has recorded no repair.
+    pub last_repair_secs: u64,
 }
 
 /// The totals of a histogram.
@@ -48,6 +50,7 @@ impl Metrics {
                 "kelson_scrub_interval_seconds" => metrics.scrub_interval_secs = Some(value),
                 "kelson_scrub_damage_found_total" => metrics.damage_found += value,
                 "kelson_scrub_corrected_pages_total" => metrics.corrected_pages += value,
+                "kelson_last_repair_timestamp_seconds" => metrics.last_repair_secs = value as u64,
                 _ => {}
             }
         }

@@ -1,17 +1,20 @@
-//! Remembers the repairs that the page has seen.
+//! Finds each member's repair of the last day.
 //!
-//! A member reports a repair only while it runs, and restarts its counters of damage during it. Without this record,
-//! the page would show no trace of the repair a few seconds later.
+//! A member's metrics have the time of its last repair. Only the condition of a running repair names the error, so the
+//! repairs that the page has seen are remembered.
 
 use std::collections::BTreeMap;
 
 use super::cluster::Cluster;
 
+/// A repair is reported for this long.
+const SHOWN_SECS: u64 = 24 * 60 * 60;
+
 #[derive(Clone, Debug, PartialEq)]
 pub struct PastRepair {
-    /// The error that caused the repair.
+    /// The error that caused the repair, if the page has seen it.
     pub error: Option<String>,
-    /// When the member last reported the repair, in seconds since 1970.
+    /// A moment during the repair, in seconds since 1970.
     pub seen_secs: u64,
 }
 
@@ -30,7 +33,14 @@ impl Repairs {
                 let error = error.map(|detail| detail.value.clone());
                 self.0.insert(member.id, PastRepair { error, seen_secs: now_secs });
             } else if condition("Damage").is_none() {
-                member.past_repair = self.0.get(&member.id).cloned();
+                let recorded_secs = member.metrics.as_ref().map_or(0, |metrics| metrics.last_repair_secs);
+                // A member records its repair a moment after the page may last have seen it.
+                let seen =
+                    self.0.get(&member.id).filter(|seen| seen.seen_secs + 60 >= recorded_secs).cloned();
+                let recorded =
+                    (recorded_secs > 0).then_some(PastRepair { error: None, seen_secs: recorded_secs });
+                member.past_repair =
+                    seen.or(recorded).filter(|repair| now_secs.saturating_sub(repair.seen_secs) < SHOWN_SECS);
             }
         }
     }
@@ -42,6 +52,7 @@ mod tests {
 
     use super::super::cluster::{Member, Reach};
     use super::super::findings;
+    use super::super::metrics::Metrics;
     use super::super::probe::Answer;
     use super::*;
 
@@ -54,6 +65,17 @@ mod tests {
         let answer = Some(Answer { status, ..Default::default() });
         let member = Member { id: 1, name: "m1".into(), reach: Reach::Answers, answer, ..Default::default() };
         Cluster { members: vec![member], ..Default::default() }
+    }
+
+    #[test]
+    fn a_repair_before_the_page_was_opened_is_reported_for_a_day() {
+        let page = "etcd_server_go_version{} 1\nkelson_last_repair_timestamp_seconds 1000\n";
+        for (now, expected) in [(1000 + SHOWN_SECS - 1, Some(1000)), (1000 + SHOWN_SECS, None)] {
+            let mut cluster = cluster(None);
+            cluster.members[0].metrics = Metrics::parse(page, None);
+            Repairs::default().update(&mut cluster, now);
+            assert_eq!(cluster.members[0].past_repair.as_ref().map(|repair| repair.seen_secs), expected);
+        }
     }
 
     #[test]

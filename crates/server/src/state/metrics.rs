@@ -141,6 +141,8 @@ pub struct ScrubMetrics {
     pub bad_pages: IntCounter,
     pub bad_segments: IntCounter,
     pub corrected_pages: IntCounter,
+    /// Unix time in seconds, or 0 if no repair is recorded.
+    pub last_repair: IntGauge,
 }
 
 /// Creates and registers metrics. Panics on a duplicate name.
@@ -511,6 +513,10 @@ impl ScrubMetrics {
             corrected_pages: make.counter(
                 "kelson_scrub_corrected_pages_total",
                 "Bad pages that were corrected on the disk or dropped from the page cache.",
+            ),
+            last_repair: make.gauge(
+                "kelson_last_repair_timestamp_seconds",
+                "When this member last began to refill itself from the others, in seconds since 1970. 0 is never.",
             ),
         }
     }

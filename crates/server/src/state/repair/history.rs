@@ -24,6 +24,11 @@ pub fn is_exhausted(disk: &dyn Disk, config: &Config, now: Duration) -> bool {
     recent(disk, config, now).len() >= REPAIRS_MAX
 }
 
+/// Returns the Unix time at which the newest recorded refill began.
+pub fn newest_secs(disk: &dyn Disk, config: &Config) -> Option<u64> {
+    read(disk, config).last().map(|(secs, _)| *secs)
+}
+
 /// Records the repair that refills in `term`, unless it is recorded already.
 pub fn record(disk: &dyn Disk, config: &Config, now: Duration, term: Term) -> io::Result<()> {
     let mut repairs = recent(disk, config, now);
@@ -38,8 +43,15 @@ pub fn record(disk: &dyn Disk, config: &Config, now: Duration, term: Term) -> io
     disk.sync_dir(&config.member_dir())
 }
 
-/// Returns the time and term of each repair within [`PERIOD`] of `now`. An unreadable line counts as none.
+/// Returns the time and term of each repair within [`PERIOD`] of `now`.
 fn recent(disk: &dyn Disk, config: &Config, now: Duration) -> Vec<(u64, u64)> {
+    let mut repairs = read(disk, config);
+    repairs.retain(|(secs, _)| secs.abs_diff(now.as_secs()) < PERIOD.as_secs());
+    repairs
+}
+
+/// Returns the time and term of each recorded repair, oldest first. An unreadable line counts as none.
+fn read(disk: &dyn Disk, config: &Config) -> Vec<(u64, u64)> {
     let mut bytes = [0; 512];
     let read =
         disk.open(&config.repair_history(), OpenMode::ReadOnly).and_then(|file| file.read_at(&mut bytes, 0));
@@ -48,10 +60,7 @@ fn recent(disk: &dyn Disk, config: &Config, now: Duration) -> Vec<(u64, u64)> {
         Some((secs.parse::<u64>().ok()?, term.parse().ok()?))
     };
     let text = String::from_utf8_lossy(&bytes[..read.unwrap_or(0)]);
-    text.lines()
-        .filter_map(parse)
-        .filter(|(secs, _)| secs.abs_diff(now.as_secs()) < PERIOD.as_secs())
-        .collect()
+    text.lines().filter_map(parse).collect()
 }
 
 #[cfg(test)]
@@ -72,5 +81,6 @@ mod tests {
         record(&disk, &config, hours(102), Term(6)).unwrap();
         assert!(is_exhausted(&disk, &config, hours(123)));
         assert!(!is_exhausted(&disk, &config, hours(124)));
+        assert_eq!(newest_secs(&disk, &config), Some(hours(102).as_secs()));
     }
 }

@@ -37,6 +37,9 @@ struct Repairer {
 }
 
 pub async fn repair(server: Server, local: Arc<Local>, consensus: Arc<Consensus>) {
+    // A refill is recorded during the start that precedes it.
+    let newest_secs = history::newest_secs(local.repair.disk.as_ref(), &local.config);
+    local.metrics.scrub.last_repair.set(newest_secs.unwrap_or(0).cast_signed());
     let resumed = local.repair.resumed.as_ref().map(|resumed| resumed.marker.clone());
     let repairer = Repairer { server, local, consensus };
     match resumed {
