@@ -37,8 +37,8 @@ const KINDS: [(&str, u64, &str); 6] = [
 const FLOODER: &str = "runaway-operator";
 const FLOOD_PER_SECOND: u64 = 500;
 
-/// The flood alone is measured for this long. That also lets the fill leave the window of Kelson's rates.
-const BASELINE_MS: u64 = 20_000;
+/// The flood runs for this long before `top`, so that the fill leaves the window of Kelson's rates.
+const LEAD_MS: u64 = 20_000;
 
 pub fn run(plan: &Plan, home: &Path) -> Outcome<Run> {
     let etcdctl = plan.programs.last().or_fail("no server")?.with_file_name("etcdctl");
@@ -66,20 +66,25 @@ fn measure(plan: &Plan, etcdctl: &Path, server: &Server) -> Outcome<Figures> {
             puts.longest.as_secs_f64() * 1e3,
         ))
     };
-    let baseline = Duration::from_millis(plan.sized(BASELINE_MS));
-    let (_, _, cpu_alone, longest_alone) = beside_flood(&|| {
-        std::thread::sleep(baseline);
-        Ok(0.0)
-    })?;
+    let lead = Duration::from_millis(plan.sized(LEAD_MS));
+    let flood_alone = |duration| {
+        beside_flood(&move || {
+            std::thread::sleep(duration);
+            Ok(0.0)
+        })
+    };
+    flood_alone(lead)?;
     let top = || {
         let mut command = Command::new(etcdctl);
         command.env_clear().arg(format!("--endpoints={}", endpoint.url())).args(["top", "--once"]);
         command.args(endpoint.tls.iter().flat_map(|pki| pki.credentials.etcdctl_flags()));
         seconds_until_flooder(command)
     };
-    // The baseline of a smoke run is too short for the member to count the flood.
+    // The lead of a smoke run is too short for the member to count the flood.
     let (named, seconds, cpu, longest) =
         beside_flood(&|| if plan.size == crate::Size::Smoke { WAIT.until_ok(top) } else { top() })?;
+    // Go collects garbage about every two minutes, so only an equally long time is comparable.
+    let (_, _, cpu_alone, longest_alone) = flood_alone(lead.max(Duration::from_secs_f64(seconds)))?;
     Ok(figures([
         ("until the flooder is named, s", named),
         ("until the table is complete, s", seconds),
