@@ -25,7 +25,7 @@ pub const COMMAND: Command = Command {
     run: |_| check(),
 };
 
-const CORES: [&str; 14] = [
+const CORES: [&str; 15] = [
     "raft",
     "wal",
     "bolt",
@@ -35,6 +35,7 @@ const CORES: [&str; 14] = [
     "membership",
     "apply",
     "storage",
+    "replay",
     "salvage",
     "k8s",
     "usage",
@@ -44,7 +45,7 @@ const CORES: [&str; 14] = [
 
 /// A crate may depend on crates of a lower rank, and cores may depend on each other. Every shipped crate must
 /// be listed here. Crates that are not shipped may depend on all of them.
-const RANKS: [(&str, u32); 29] = [
+const RANKS: [(&str, u32); 33] = [
     ("golang", 0),
     ("proto", 0),
     ("disk", 0),
@@ -57,6 +58,7 @@ const RANKS: [(&str, u32); 29] = [
     ("membership", 1),
     ("apply", 1),
     ("storage", 1),
+    ("replay", 1),
     ("salvage", 1),
     ("k8s", 1),
     ("usage", 1),
@@ -66,14 +68,17 @@ const RANKS: [(&str, u32); 29] = [
     ("transport", 2),
     ("jwt", 2),
     ("top", 2),
-    ("settings", 3),
     ("client", 3),
     ("server", 3),
+    ("blobs", 4),
     ("peer", 4),
     ("api", 4),
-    ("etcd", 5),
-    ("etcdctl", 5),
-    ("etcdutl", 5),
+    ("archive", 5),
+    ("settings", 6),
+    ("backup", 6),
+    ("etcd", 7),
+    ("etcdctl", 7),
+    ("etcdutl", 7),
 ];
 
 /// Outside crates that bring IO, time, threads or randomness. Tests may use them.

@@ -1,0 +1,1 @@
+//! The files of backups: their names, formats and retention, and the restore from them.

@@ -1,0 +1,1 @@
+//! A member's backups: scheduled snapshots, the continuous archive, and its nightly proof.

@@ -1,0 +1,1 @@
+//! Named files in an S3 bucket or a directory.

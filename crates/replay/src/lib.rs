@@ -1,0 +1,1 @@
+//! Applies log entries to a database file, without a member.
