@@ -1,1 +1,25 @@
 //! The files of backups: their names, formats and retention, and the restore from them.
+//!
+//! The archive has one *timeline* for each life of a cluster. Its files lie below `archive/<timeline>/`:
+//!
+//! | folder | holds |
+//! |---|---|
+//! | `bases` | compressed snapshots |
+//! | `log/<hour>` | *pieces*: committed log entries, and *stamps* that give them a time |
+//! | `marks` | digests of the cluster's state at one index, with which a replay is compared |
+//!
+//! Every file is written once. Names hold all that a writer needs, so it can continue an archive that it cannot decrypt.
+
+mod catalog;
+mod encoding;
+mod error;
+mod mark;
+mod names;
+mod piece;
+
+pub use catalog::{Archive, Catalog, Stored};
+pub use encoding::{Encoding, Keys};
+pub use error::Error;
+pub use mark::{Digest, Mark};
+pub use names::{BaseName, LastEntry, MarkName, Name, PieceName, Timeline};
+pub use piece::{Piece, Stamp};

@@ -1,0 +1,158 @@
+//! Blobs as files below a directory, which several machines may share.
+
+use std::fmt;
+use std::fs::{self, File};
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, Read, Write};
+use std::ops::Range;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use disk::{Disk, RealDisk};
+
+use crate::{Blob, Blobs, Children, Error, ErrorKind, Progress};
+
+/// Ends the name of a file that is still being written.
+const UNFINISHED: &str = ".unfinished";
+const COPY_BYTES: u64 = 8 << 20;
+
+pub struct Directory {
+    root: PathBuf,
+}
+
+impl Directory {
+    /// Touches no file. The first write creates `root`.
+    pub fn new(root: impl Into<PathBuf>) -> Directory {
+        Directory { root: root.into() }
+    }
+
+    /// Fills a file of its own, and then gives it the blob's name.
+    fn write(&self, name: &str, fill: impl FnOnce(&mut File) -> io::Result<()>) -> Result<(), Error> {
+        let path = self.root.join(name);
+        let dir = disk::parent_of(&path);
+        let unfinished =
+            self.root.join(format!("{name}.{:x}{UNFINISHED}", RandomState::new().hash_one(name)));
+        let written = disk::make_dirs(&RealDisk, dir).and_then(|()| {
+            let mut file = File::options().write(true).create_new(true).mode(0o600).open(&unfinished)?;
+            fill(&mut file)?;
+            file.sync_data()?;
+            fs::rename(&unfinished, &path)?;
+            RealDisk.sync_dir(dir)
+        });
+        written.map_err(|error| {
+            fs::remove_file(&unfinished).ok();
+            error
+                .downcast()
+                .unwrap_or_else(|error| Error { kind: ErrorKind::Failed, ..failed("write", &path, &error) })
+        })
+    }
+
+    fn collect(&self, folder: &str, after: &str, found: &mut Vec<Blob>) -> Result<(), Error> {
+        let Children { folders, blobs } = self.children(folder)?;
+        found.extend(blobs.into_iter().filter(|blob| blob.name.as_str() > after));
+        for inner in folders.iter().map(|inner| join(folder, inner)) {
+            let prefix = format!("{inner}/");
+            if prefix.as_str() > after || after.starts_with(&prefix) {
+                self.collect(&inner, after, found)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Directory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.root.display().fmt(f)
+    }
+}
+
+impl Blobs for Directory {
+    fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
+        self.write(name, |file| file.write_all(&bytes))
+    }
+
+    fn upload(&self, name: &str, file: &Path, progress: &mut Progress<'_>) -> Result<(), Error> {
+        let source = File::open(file).map_err(|error| failed("open", file, &error))?;
+        self.write(name, |target| {
+            let mut done = 0;
+            while let count @ 1.. = io::copy(&mut (&source).take(COPY_BYTES), target)? {
+                // One large sync at the end would stall other writers on this disk.
+                target.sync_data()?;
+                done += count;
+                if progress(done).is_break() {
+                    return Err(io::Error::other(Error::stopped()));
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn abandon(&self, _: &str, _: &Path) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, Error> {
+        let path = self.root.join(name);
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        let read = File::open(&path).and_then(|file| file.read_exact_at(&mut bytes, range.start));
+        read.map(|()| bytes.into()).map_err(|error| failed("read", &path, &error))
+    }
+
+    fn list(&self, folder: &str, after: Option<&str>) -> Result<Vec<Blob>, Error> {
+        let mut found = Vec::new();
+        self.collect(folder, after.unwrap_or_default(), &mut found)?;
+        found.sort();
+        Ok(found)
+    }
+
+    fn children(&self, folder: &str) -> Result<Children, Error> {
+        let dir = self.root.join(folder);
+        let failed = |error| failed("list", &dir, &error);
+        let mut children = Children::default();
+        for entry in if_found(fs::read_dir(&dir)).map_err(failed)?.into_iter().flatten() {
+            let entry = entry.map_err(failed)?;
+            let Ok(name) = entry.file_name().into_string() else { continue };
+            match if_found(fs::metadata(entry.path())).map_err(failed)? {
+                Some(found) if found.is_dir() => children.folders.push(name),
+                Some(found) if !name.ends_with(UNFINISHED) => {
+                    children.blobs.push(Blob { name: join(folder, &name), size_bytes: found.len() });
+                }
+                _ => {}
+            }
+        }
+        children.folders.sort();
+        children.blobs.sort();
+        Ok(children)
+    }
+
+    fn delete(&self, names: &[String]) -> Result<(), Error> {
+        for name in names {
+            let path = self.root.join(name);
+            if_found(fs::remove_file(&path)).map_err(|error| failed("delete", &path, &error))?;
+            // As in a bucket, a folder exists only while it holds something.
+            for dir in path.ancestors().skip(1).take(name.matches('/').count()) {
+                if fs::remove_dir(dir).is_err() {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn join(folder: &str, name: &str) -> String {
+    if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }
+}
+
+fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn failed(action: &str, path: &Path, error: &io::Error) -> Error {
+    let kind = if error.kind() == io::ErrorKind::NotFound { ErrorKind::NotFound } else { ErrorKind::Failed };
+    Error { kind, text: format!("{action} {}: {error}", path.display()) }
+}

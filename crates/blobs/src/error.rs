@@ -1,0 +1,33 @@
+//! Why a call failed.
+
+use std::fmt;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// The blob does not exist. A missing bucket is [`ErrorKind::Failed`].
+    NotFound,
+    /// The caller's [`crate::Progress`] ended the call.
+    Stopped,
+    Failed,
+}
+
+/// Displays as the request and its answer, on one line and without secrets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Error {
+    pub kind: ErrorKind,
+    pub text: String,
+}
+
+impl Error {
+    pub(crate) fn stopped() -> Error {
+        Error { kind: ErrorKind::Stopped, text: "the upload was stopped".to_owned() }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl std::error::Error for Error {}
