@@ -7,10 +7,12 @@
 //! | `bases` | compressed snapshots |
 //! | `log/<hour>` | *pieces*: committed log entries, and *stamps* that give them a time |
 //! | `marks` | digests of the cluster's state at one index, with which a replay is compared |
+//! | `changes` | tables of the keys that each entry changed |
 //!
 //! Every file is written once. Names hold all that a writer needs, so it can continue an archive that it cannot decrypt.
 
 mod catalog;
+pub mod changes;
 mod encoding;
 mod error;
 mod mark;
