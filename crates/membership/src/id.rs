@@ -41,7 +41,7 @@ impl fmt::Display for MemberId {
 }
 
 /// The id of a cluster, derived from its initial members.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u64);
 
 impl ClusterId {
