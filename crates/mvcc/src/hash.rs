@@ -45,8 +45,13 @@ pub struct KvHash {
 /// if no key exists at that revision, all records are hashed (etcd `storage/mvcc/hash.go`). As in etcd, the
 /// hash then depends on how much garbage the file still holds.
 pub fn hash_kv(view: &View, at: ReadAt) -> Result<KvHash, MvccError> {
+    hash_kv_with(view, at, &mut || ())
+}
+
+/// Works like [`hash_kv`], and calls `pause` after each small step.
+pub fn hash_kv_with(view: &View, at: ReadAt, pause: &mut dyn FnMut()) -> Result<KvHash, MvccError> {
     let revision = view.reader().resolve(at)?;
-    Ok(hash_up_to(view, &view.index, view.compact_revision(), revision, SomeExist::Live, &mut || ())?)
+    Ok(hash_up_to(view, &view.index, view.compact_revision(), revision, SomeExist::Live, pause)?)
 }
 
 /// A hash skips old records only if some key exists at its revision. Etcd defines "exists" in two ways.
