@@ -13,15 +13,34 @@
 
 mod catalog;
 pub mod changes;
+mod choice;
+mod coverage;
 mod encoding;
+mod entries;
 mod error;
+mod export;
 mod mark;
 mod names;
 mod piece;
+mod point;
+pub mod proof;
+#[cfg(test)]
+mod reading_tests;
+mod restore;
+pub mod retention;
+mod run;
+pub mod time;
 
 pub use catalog::{Archive, Catalog, Stored};
+pub use choice::{ChoiceError, Moment, choose};
+pub use coverage::Span;
 pub use encoding::{Encoding, Keys};
+pub use entries::{Entries, TimedEntry};
 pub use error::Error;
+pub use export::{Finishing, export};
 pub use mark::{Digest, Mark};
 pub use names::{BaseName, LastEntry, MarkName, Name, PieceName, Timeline};
 pub use piece::{Piece, Stamp};
+pub use point::Point;
+pub use restore::{Restored, open_snapshot};
+pub use run::{Report, Run, Scratch, Step};
