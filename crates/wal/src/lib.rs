@@ -18,6 +18,7 @@
 //! - **Recovery** has two steps. [`Recovery::begin`] only reads. It describes the bytes after the last readable
 //!   record ([`Repair`]), so that the caller can distinguish a torn write from damage. [`Recovery::finish`] saves
 //!   those bytes in a `.broken` file and cuts them off.
+//! - **Following**: a [`LogFollower`] reads the committed entries while the log is being written.
 //! - **Salvage**: [`survey`] reads past holes, and corrects single flipped bits.
 //!
 //! This crate has no threads and no clock, and does not interpret entries or metadata. The caller decides
@@ -26,6 +27,7 @@
 mod check;
 mod directory;
 mod error;
+mod follow;
 mod frame;
 mod name;
 mod open;
@@ -44,11 +46,12 @@ mod wal;
 pub use check::{BadSegment, LogCheck, LogSummary, SyncedEnd};
 pub use directory::check_vacant;
 pub use error::{Damage, Error, Evidence};
-pub use name::{DAMAGED_DIR, REPAIR_MARKER, SegmentName};
+pub use follow::{Followed, LogFollower};
+pub use name::{DAMAGED_DIR, REPAIR_MARKER, SegmentName, segments};
 pub use open::{Recovered, Recovery, Repair};
 pub use prepare::{Preparation, Reserving};
 pub use probe::{Presence, discard_unborn, probe, sync_and_drop_cache};
-pub use purge::purge;
+pub use purge::{purge, purge_before};
 pub use read::{ReadLog, find_metadata, read, valid_snapshots};
 pub use record::SnapshotRecord;
 pub use remainder::LaterRecords;

@@ -47,7 +47,7 @@ fn hex16(digits: &str) -> Option<u64> {
 }
 
 /// Returns the directory's segments, oldest first, ignoring other files.
-pub(crate) fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error> {
+pub fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error> {
     let names = disk.list(dir).context("list", dir)?;
     let names = names.iter().filter(|name| name.as_os_str() != REPAIR_MARKER);
     let mut found: Vec<SegmentName> = names.filter_map(|name| SegmentName::parse(name)).collect();

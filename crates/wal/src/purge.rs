@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use disk::{Disk, OpenMode};
+use raft::Index;
 
 use crate::error::{Context, Error};
 use crate::name::segments;
@@ -13,11 +14,17 @@ use crate::wal::{Wal, lock};
 ///
 /// May run concurrently with the writer, which is useful because freeing 64 MB can be slow.
 pub fn purge(disk: &dyn Disk, dir: &Path, segments_max: usize) -> Result<usize, Error> {
+    purge_before(disk, dir, segments_max, Index::MAX)
+}
+
+/// Works like [`purge`], but also keeps the segments that hold the entries from `needed` on.
+pub fn purge_before(disk: &dyn Disk, dir: &Path, segments_max: usize, needed: Index) -> Result<usize, Error> {
     if segments_max == 0 {
         return Ok(0);
     }
     let all = segments(disk, dir)?;
-    let surplus = all.len().saturating_sub(segments_max);
+    let unneeded = all.iter().rposition(|segment| segment.first_index <= needed).unwrap_or(0);
+    let surplus = all.len().saturating_sub(segments_max).min(unneeded);
     let mut removed = 0;
     for name in &all[..surplus] {
         let path = name.path_in(dir);

@@ -6,6 +6,7 @@ mod check;
 mod crash;
 mod damage;
 mod directory;
+mod follow;
 mod golden;
 mod life;
 mod model;
