@@ -40,6 +40,8 @@ pub struct Config {
     pub snapshot_catchup_entries: u64,
     /// Log segments kept; 0 keeps all.
     pub max_wals: usize,
+    /// Whether segments also stay until [`crate::Server::keep_log_from`] releases them.
+    pub archives_log: bool,
     /// `.snap` files kept; 0 keeps all.
     pub max_snapshots: usize,
     /// `--quota-backend-bytes` as given: 0 means etcd's default of 2 GiB, a negative value no quota.
@@ -182,6 +184,7 @@ impl Config {
             snapshot_count: 10_000,
             snapshot_catchup_entries: 5_000,
             max_wals: 5,
+            archives_log: false,
             max_snapshots: 5,
             quota_backend_bytes: 0,
             maintenance: Maintenance::Auto,

@@ -21,7 +21,7 @@ pub use first_log::first_entries;
 pub use schema::{
     Applied, Bucket, Buckets, CONF_STATE, CONSISTENT_INDEX, FINISHED_COMPACT, Item, NOT_HASHED,
     SCHEDULED_COMPACT, STORAGE_VERSION, TERM, Write, applied, compactions, conf_state_json, for_each_item,
-    make_buckets, meta, pairs, seal, storage_version, verify_without_keys,
+    make_buckets, meta, pairs, revision, seal, storage_version, verify_without_keys,
 };
 pub use snap_file::{SnapFile, purge as purge_snap_files, read_v2_store};
 pub use source::FileSource;

@@ -179,14 +179,18 @@ pub fn verify_without_keys(tx: &ReadTx) -> bolt::Result<()> {
 /// that is in place. A page without a checksum is taken as it is, so check the file first. See [`Db::seal`].
 pub fn seal(db: &Db) -> bolt::Result<()> {
     let tx = db.begin_read();
+    let position = Position { applied_index: applied(&tx)?.index.0, revision: revision(&tx)?.get() };
+    drop(tx);
+    db.seal(position)
+}
+
+/// Returns the revision of the store in the file, which is 0 if nothing was ever written.
+pub fn revision(tx: &ReadTx) -> bolt::Result<mvcc::Revision> {
     let last = tx.bucket(Bucket::Key.name())?.map(|keys| keys.cursor().last()).transpose()?.flatten();
     let last = last.and_then(|record| RecordKey::from_bytes(record.key())).map(|key| key.revision.main);
     // A compaction may have deleted the last record.
-    let CompactionsOnFile { scheduled, finished } = compactions(&tx)?;
-    let revision = last.max(scheduled).max(finished).map_or(0, |revision| revision.get());
-    let position = Position { applied_index: applied(&tx)?.index.0, revision };
-    drop(tx);
-    db.seal(position)
+    let CompactionsOnFile { scheduled, finished } = compactions(tx)?;
+    Ok(last.max(scheduled).max(finished).unwrap_or_default())
 }
 
 /// Creates any missing buckets and the initial auth revision, as etcd does on its first start. Checks all pages before

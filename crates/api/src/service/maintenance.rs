@@ -81,6 +81,7 @@ impl Services {
             }),
             conditions: if request.with_conditions { server.current_conditions() } else { Vec::new() },
             last_scrub: if request.with_conditions { server.metrics().scrub.last_finished.get() } else { 0 },
+            archive: server.archive_status().filter(|_| request.with_conditions),
         }))
     }
 

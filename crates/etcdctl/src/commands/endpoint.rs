@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use super::group;
 use crate::connection::Session;
 use crate::output::answer::Health;
-use crate::output::{Answer, last_scrub};
+use crate::output::{self, Answer, last_scrub};
 use crate::{hints, wait};
 
 pub const CLUSTER: Flag = Flag::bool("cluster", "use all endpoints from the cluster member list");
@@ -153,6 +153,9 @@ async fn status(mut invocation: Invocation) -> Outcome {
         for (endpoint, response) in &all {
             if let Some(time) = last_scrub(response) {
                 print_diagnostic(format!("Last scrub of {endpoint}: finished at {time}"));
+            }
+            if let Some(archive) = &response.archive {
+                print_diagnostic(format!("Archive of {endpoint}: {}", output::archive::describe(archive)));
             }
             for condition in &response.conditions {
                 print_diagnostic(format!("Condition of {endpoint}: {condition}"));

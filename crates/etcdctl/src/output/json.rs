@@ -53,6 +53,8 @@ pub fn render(answer: &Answer<'_>, hex: bool) -> Json {
                 fields.push(("Conditions", Json::list(&response.conditions, condition)));
             }
             fields.extend(super::last_scrub(response).map(|time| ("LastScrub", Json::Text(time))));
+            fields
+                .extend(response.archive.as_ref().map(|archive| ("Archive", super::archive::json(archive))));
             Json::Object(fields)
         })),
         Answer::EndpointHashKv(all) => null_if_empty(Json::list(all, |(endpoint, response)| {

@@ -4,6 +4,7 @@
 //! request has already taken effect. etcd's tool behaves the same, and scripts may depend on it.
 
 pub mod answer;
+pub mod archive;
 mod fields;
 mod json;
 pub mod progress;

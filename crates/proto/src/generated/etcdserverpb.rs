@@ -933,6 +933,18 @@ pub struct StatusResponse {
     pub conditions: ::prost::alloc::vec::Vec<Condition>,
     #[prost(int64, tag = "1001")]
     pub last_scrub: i64,
+    #[prost(message, optional, tag = "1002")]
+    pub archive: ::core::option::Option<ArchiveStatus>,
+}
+#[allow(clippy::large_enum_variant)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ArchiveStatus {
+    #[prost(int64, tag = "1")]
+    pub end: i64,
+    #[prost(int64, tag = "2")]
+    pub verified: i64,
+    #[prost(string, tag = "3")]
+    pub not_verified: ::prost::alloc::string::String,
 }
 #[allow(clippy::large_enum_variant)]
 #[derive(Clone, PartialEq, ::prost::Message)]

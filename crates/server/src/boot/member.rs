@@ -28,6 +28,7 @@ use crate::state::conditions::Conditions;
 use crate::state::environment::Environment;
 use crate::state::inlet::{Flow, Inlet, TakesTurns};
 use crate::state::inputs::{ApplyInput, BackendInput, Batch, LogInput, RaftInput, WatchHistoryInput};
+use crate::state::kept_log::KeptLog;
 use crate::state::lessor::SharedLessor;
 use crate::state::log_health::LogHealth;
 use crate::state::lost_data::Origin;
@@ -377,6 +378,8 @@ fn share(
         no_space_alarm_wanted: watch::Sender::new(false),
         log_syncs: SlowSyncs::new(clock.clone(), config.heartbeat_interval),
         log_health: LogHealth::default(),
+        kept_log: KeptLog::default(),
+        archive: ArcSwapOption::empty(),
         database_syncs: SlowSyncs::new(clock.clone(), config.heartbeat_interval),
         batches_to_backend,
         to_backend,

@@ -1,6 +1,7 @@
 //! The methods of [`server::Server`], which `api` and `peer` call. The doc of `Server` lists the files.
 
 pub mod access;
+mod backups;
 mod diagnosis;
 mod downgrade;
 pub mod from_peers;

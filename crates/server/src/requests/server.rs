@@ -36,6 +36,7 @@ use crate::state::shared::{Shared, StopReason};
 /// | `leadership.rs` | confirming and transferring leadership |
 /// | `maintenance.rs` | compaction, alarms, defragmentation, hashes, snapshots |
 /// | `diagnosis.rs`, `space_conditions.rs` | conditions: the troubles that the member has now |
+/// | `backups.rs` | what the crate `backup` needs: the log, the member's fitness, the archive's status |
 /// | `downgrade.rs` | downgrades |
 /// | `from_peers.rs` | raft messages and snapshots from other members |
 /// | `repair.rs` | the state of a repair from the other members |

@@ -382,10 +382,7 @@ impl LogStage {
             conf_state: Some(conf_state.clone()),
         })?;
         self.wal.release_to(id.index);
-        if let Err(error) = self.wal.purge(self.local.config.max_wals) {
-            // Old segments are harmless, and the next checkpoint tries again to remove them.
-            tracing::warn!(%error, "failed to remove old segments of the write-ahead log");
-        }
+        self.files.kept_log.purge(&self.local);
         tracing::info!(snapshot_index = index.0, "saved snapshot to disk");
         Ok(())
     }

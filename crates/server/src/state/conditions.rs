@@ -43,10 +43,12 @@ pub enum ConditionKind {
     PeerUnreachable,
     PeerClockDrift,
     ForeignPeers,
+    Archive,
+    Snapshots,
 }
 
 impl ConditionKind {
-    const ALL: [ConditionKind; 15] = [
+    const ALL: [ConditionKind; 17] = [
         ConditionKind::Repairing,
         ConditionKind::Damage,
         ConditionKind::DamagedLog,
@@ -62,6 +64,8 @@ impl ConditionKind {
         ConditionKind::PeerUnreachable,
         ConditionKind::PeerClockDrift,
         ConditionKind::ForeignPeers,
+        ConditionKind::Archive,
+        ConditionKind::Snapshots,
     ];
 
     fn name(self) -> String {

@@ -9,6 +9,7 @@ pub mod failure;
 pub mod file_hash;
 pub mod inlet;
 pub mod inputs;
+pub mod kept_log;
 pub mod lessor;
 pub mod log_health;
 pub mod lost_data;

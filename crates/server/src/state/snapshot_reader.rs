@@ -14,6 +14,7 @@ pub struct SnapshotReader {
     bytes: bolt::copy::Snapshot,
     /// The storage version of the snapshot.
     pub version: Option<Version>,
+    tx: ReadTx,
     opened: Instant,
     local: Arc<Local>,
 }
@@ -21,7 +22,18 @@ pub struct SnapshotReader {
 impl SnapshotReader {
     pub(crate) fn open(tx: &ReadTx, local: Arc<Local>) -> Result<SnapshotReader, Error> {
         let version = storage::storage_version(tx).map_err(|error| local.file_error(&error))?;
-        Ok(SnapshotReader { bytes: bolt::copy::snapshot(tx), version, opened: Instant::now(), local })
+        Ok(SnapshotReader {
+            bytes: bolt::copy::snapshot(tx),
+            version,
+            tx: tx.with_checks(bolt::Checks::Always),
+            opened: Instant::now(),
+            local,
+        })
+    }
+
+    /// Returns the state that the snapshot holds.
+    pub fn tx(&self) -> &ReadTx {
+        &self.tx
     }
 
     /// Returns the size of the whole snapshot in bytes.

@@ -5,8 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use membership::Repair;
-use proto::etcdserverpb::AlarmRequest;
-use proto::etcdserverpb::alarm_request::AlarmAction;
 use tokio::time::sleep;
 
 use crate::requests::server::Server;
@@ -28,10 +26,9 @@ pub async fn make_damage_obsolete(server: Server, local: Arc<Local>, files: Arc<
             server.conditions().replace(ConditionKind::DamagedLog, [describe(&server, damage)]);
             if local.may_set_log_aside() {
                 health.request_checkpoint();
-                // A checkpoint needs an entry in the segment after the damaged one. Listing the alarms is an entry
-                // that changes nothing, on Go's members too. If it fails, the next round tries again.
-                let list = AlarmRequest { action: AlarmAction::Get as i32, ..AlarmRequest::default() };
-                server.alarm(list).await.ok();
+                // A checkpoint needs an entry in the segment after the damaged one. If this fails, the next round
+                // tries again.
+                server.commit_nothing().await.ok();
             }
             sleep(pause).await;
             pause = RETRY_MAX.min(2 * pause);

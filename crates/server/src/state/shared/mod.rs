@@ -23,10 +23,12 @@ use crossbeam_channel::Sender;
 use membership::Version;
 use mvcc::{CompactionHashes, ViewCell};
 use parking_lot::Mutex;
+use proto::etcdserverpb::ArchiveStatus;
 use tokio::sync::watch;
 
 use crate::error::Error;
 use crate::state::inputs::{BackendInput, Batch};
+use crate::state::kept_log::KeptLog;
 use crate::state::lessor::SharedLessor;
 use crate::state::log_health::LogHealth;
 use crate::state::open_database::OpenDatabase;
@@ -99,6 +101,9 @@ pub struct Files {
     pub no_space_alarm_wanted: watch::Sender<bool>,
     pub log_syncs: SlowSyncs,
     pub log_health: LogHealth,
+    pub kept_log: KeptLog,
+    /// Written by the member's backups, for `Status`. `None` without an archive.
+    pub archive: ArcSwapOption<ArchiveStatus>,
     pub database_syncs: SlowSyncs,
     pub batches_to_backend: Sender<Batch>,
     pub to_backend: Sender<BackendInput>,
