@@ -7,7 +7,8 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use mvcc::Revision;
 use prost::Message;
-use raft::{Entry, Index, codec};
+use proto::etcdserverpb::{InternalAuthenticateRequest, InternalRaftRequest};
+use raft::{Entry, EntryKind, Index, codec};
 
 use crate::names::PieceName;
 
@@ -70,7 +71,7 @@ impl Piece {
         let body = Body {
             format: FORMAT,
             writer: env!("CARGO_PKG_VERSION").to_owned(),
-            entries: self.entries.iter().map(codec::encode_entry).collect(),
+            entries: self.entries.iter().map(encode_without_token).collect(),
             stamps: self.stamps.iter().map(stamp).collect(),
         };
         body.encode_to_vec()
@@ -102,5 +103,66 @@ impl Piece {
         let stamps =
             body.stamps.into_iter().map(stamp).collect::<Option<_>>().ok_or("a stamp is malformed")?;
         Ok(Piece { entries, stamps })
+    }
+}
+
+/// The one field of an `InternalRaftRequest` that marks a login. Decoding it skips all other fields.
+#[derive(Clone, PartialEq, Message)]
+struct Login {
+    #[prost(message, optional, tag = "1012")]
+    authenticate: Option<InternalAuthenticateRequest>,
+}
+
+/// A login's entry holds a token that may still be valid. It changes no stored state, so it is archived without it.
+fn encode_without_token(entry: &Entry) -> Bytes {
+    let is_login = entry.kind == EntryKind::Normal
+        && Login::decode(entry.data.clone()).is_ok_and(|login| login.authenticate.is_some());
+    let Some(mut request) = is_login.then(|| InternalRaftRequest::decode(entry.data.clone()).ok()).flatten()
+    else {
+        return codec::encode_entry(entry);
+    };
+    request.authenticate = request
+        .authenticate
+        .map(|login| InternalAuthenticateRequest { name: login.name, ..Default::default() });
+    codec::encode_entry(&Entry { data: request.encode_to_vec().into(), ..entry.clone() })
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::Term;
+
+    use super::*;
+    use crate::names::{LastEntry, Name};
+
+    fn login(index: u64, token: &str) -> Entry {
+        let login = InternalAuthenticateRequest {
+            name: "root".to_owned(),
+            simple_token: token.to_owned(),
+            ..Default::default()
+        };
+        let data =
+            InternalRaftRequest { authenticate: Some(login), ..Default::default() }.encode_to_vec().into();
+        Entry { term: Term(3), index: Index(index), kind: EntryKind::Normal, data }
+    }
+
+    #[test]
+    fn a_piece_keeps_all_but_login_tokens_and_must_match_its_name() {
+        let name = PieceName::parse("20261223T041000.250Z-7-8-3-0000beef-5.log").unwrap();
+        assert_eq!(name.to_string(), "20261223T04/20261223T041000.250Z-7-8-3-0000beef-5.log");
+        let stamps = vec![Stamp {
+            time: name.time,
+            index: Index(8),
+            revision: name.revision,
+            since: Timestamp::UNIX_EPOCH,
+        }];
+        let election = Entry { data: Bytes::new(), ..login(7, "") };
+        let piece =
+            |token| Piece { entries: vec![election.clone(), login(8, token)], stamps: stamps.clone() };
+        let stored = Bytes::from(piece("ZWZqsaOyBhcZmVwR").encode());
+        assert_eq!(Piece::decode(&name, stored.clone()), Ok(piece("")));
+        let other_term = PieceName { last: LastEntry { term: Term(4), ..name.last }, ..name };
+        for other in [PieceName { first: Index(6), ..name }, other_term] {
+            assert!(Piece::decode(&other, stored.clone()).is_err());
+        }
     }
 }
