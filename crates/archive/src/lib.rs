@@ -29,6 +29,7 @@ mod reading_tests;
 mod restore;
 pub mod retention;
 mod run;
+pub mod snapshots;
 pub mod time;
 
 pub use catalog::{Archive, Catalog, Stored};
