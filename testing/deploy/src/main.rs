@@ -6,7 +6,6 @@
 //! Most suites do not start `etcd` through `support::member`: how systemd, a package or a pod starts it is what they test.
 
 mod cgroup;
-mod guide;
 mod guides;
 mod image;
 mod kubeadm;

@@ -2,7 +2,7 @@
 
 use support::failure::Outcome;
 
-use crate::guide::Guide;
+use support::guide::Guide;
 
 pub struct WayBack {
     /// Lowers the cluster to version 3.6, and waits for the storage version.

@@ -5,6 +5,7 @@ pub mod certificates;
 #[cfg(feature = "cluster")]
 pub mod cluster;
 pub mod failure;
+pub mod guide;
 pub mod hardware;
 #[cfg(feature = "cluster")]
 pub mod http;
@@ -20,5 +21,7 @@ pub mod ports;
 pub mod process;
 pub mod program;
 pub mod random;
+#[cfg(feature = "s3")]
+pub mod s3;
 pub mod slow_disk;
 pub mod wait;

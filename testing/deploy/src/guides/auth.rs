@@ -3,7 +3,7 @@
 use support::failure::Outcome;
 
 use super::cluster::Cluster;
-use crate::guide::Guide;
+use support::guide::Guide;
 
 const AS_APP: &str = "ETCDCTL_CERT=pki/app/client.crt ETCDCTL_KEY=pki/app/client.key";
 

@@ -4,7 +4,7 @@ use support::failure::Outcome;
 
 use super::cluster::Cluster;
 use super::host::Host;
-use crate::guide::Guide;
+use support::guide::Guide;
 
 const MEMBER_PID: &str = "$(systemctl show etcd --property MainPID --value)";
 

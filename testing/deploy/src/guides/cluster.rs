@@ -4,8 +4,8 @@ use support::failure::Outcome;
 
 use super::concurrently;
 use super::host::Host;
-use crate::guide::Guide;
 use crate::options::Options;
+use support::guide::Guide;
 
 /// A quota that fills quickly, and an alarm that stays until the operator disarms it.
 const TEST_SETTINGS: &str = "ETCD_QUOTA_BACKEND_BYTES=8388608\nETCD_MAINTENANCE=etcd";

@@ -5,9 +5,9 @@
 use support::failure::Outcome;
 
 use super::host::Host;
-use crate::guide::Guide;
 use crate::options::Options;
 use crate::way_back::WayBack;
+use support::guide::Guide;
 
 const ETCD: &str = "/root/etcd-3.6";
 const KELSON: &str = "/usr/local/bin/etcd";

@@ -11,12 +11,12 @@ mod quickstart;
 
 use std::thread;
 
-use crate::guide::Guide;
 use crate::options::Options;
 use cluster::Cluster;
 use host::Host;
 use monitoring::Prometheus;
 use support::failure::{During, Outcome, fail};
+use support::guide::Guide;
 
 type Part = fn(&Options) -> Outcome;
 

@@ -6,9 +6,9 @@ use support::failure::Outcome;
 
 use super::cluster::Cluster;
 use super::host::Host;
-use crate::guide::Guide;
 use crate::options::Options;
 use crate::shell::succeed;
+use support::guide::Guide;
 
 const API: &str = "http://127.0.0.1:9090/api/v1";
 const DASHBOARD: &str = "deploy/monitoring/dashboard.json";

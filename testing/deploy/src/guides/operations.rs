@@ -5,7 +5,7 @@ use support::failure::{OrFail, Outcome};
 use super::cluster::Cluster;
 use super::host::Host;
 use super::monitoring::Prometheus;
-use crate::guide::Guide;
+use support::guide::Guide;
 
 /// The errors on which the guide says to repeat a membership change.
 const TOO_EARLY: &[&str] = &["unhealthy cluster", "in sync with leader"];

@@ -3,7 +3,7 @@
 use support::failure::Outcome;
 
 use super::host::Host;
-use crate::guide::Guide;
+use support::guide::Guide;
 
 pub fn run(host: &Host) -> Outcome {
     let guide = Guide::read("docs/quickstart.md")?;

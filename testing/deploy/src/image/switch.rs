@@ -3,9 +3,9 @@
 use support::failure::Outcome;
 
 use super::{NAME, control_plane, kubelet, sh};
-use crate::guide::Guide;
 use crate::transcript::Transcript;
 use crate::way_back::WayBack;
+use support::guide::Guide;
 
 const VERSIONS: &str = r#"echo $(etcdctl endpoint status -w fields | grep -E '^"(Storage)?Version"' | cut -d'"' -f4 | cut -d. -f1,2)"#;
 const OBJECTS: &str = "kubectl get configmaps --output 'jsonpath={.items[*].metadata.name}'";

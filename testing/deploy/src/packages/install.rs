@@ -3,7 +3,7 @@
 use support::failure::Outcome;
 
 use super::debian::{Debian, INSTALL_OURS};
-use crate::guide::Guide;
+use support::guide::Guide;
 
 const BUILD_NEXT_VERSION: &str = "
     dpkg-deb --raw-extract etcd-server_*.deb /tmp/next

@@ -3,7 +3,7 @@
 use support::failure::Outcome;
 
 use super::debian::Debian;
-use crate::guide::Guide;
+use support::guide::Guide;
 
 /// The machine has only a loopback interface, so this address replaces the guide's.
 const ADDRESS: &str = "127.0.0.11";

@@ -10,11 +10,11 @@ mod switch;
 
 use std::process::Command;
 
-use crate::guide::Guide;
 use crate::options::Options;
 use crate::shell::succeed;
 use debian::Debian;
 use support::failure::Outcome;
+use support::guide::Guide;
 
 pub fn run(options: &Options) -> Outcome {
     let folder = tempfile::tempdir()?;

@@ -3,8 +3,8 @@
 use support::failure::Outcome;
 
 use super::debian::{Debian, INSTALL_DEBIANS, INSTALL_OURS};
-use crate::guide::Guide;
 use crate::way_back::WayBack;
+use support::guide::Guide;
 
 /// Changes Debian's settings, and adds a drop-in with a command that needs root.
 const CUSTOMISE: &str = "

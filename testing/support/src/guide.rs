@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::fs;
 use std::path::Path;
 
-use support::failure::{During, Failure, Outcome, fail};
+use crate::failure::{During, Failure, Outcome, fail};
 
 /// A paragraph that begins with these words exempts the next block under the same heading.
 const NOT_TRIED: &str = "Not tried";
