@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::compression::{self, Frame};
+use crate::creatable::{self, Removed};
 use crate::metadata::{CBOR_PREFIX, ENCRYPTED_PREFIX, PROTOBUF_PREFIX};
 use crate::secrets::{self, Secrets};
 use crate::tree::DEPTH_MAX;
@@ -67,6 +68,35 @@ impl Document {
             self.yaml_size_max += YAML_SIZE_FACTOR_REPEATED * served::complete(object, mod_revision);
         }
         self
+    }
+
+    /// Converts an object to its served version, and removes all that would keep it from being created again.
+    pub fn make_creatable(&mut self) -> Removed {
+        let Content::Object(object) = &mut self.content else { return Removed::default() };
+        self.yaml_size_max += YAML_SIZE_FACTOR_REPEATED * served::complete(object, 0);
+        creatable::strip(object)
+    }
+
+    pub fn remove_managed_fields(&mut self) {
+        if let Content::Object(object) = &mut self.content
+            && let Some(Value::Object(metadata)) = object.get_mut("metadata")
+        {
+            metadata.remove("managedFields");
+        }
+    }
+
+    pub fn object(&self) -> Option<&Value> {
+        if let Content::Object(object) = &self.content { Some(object) } else { None }
+    }
+
+    /// Returns whether the value is an object, and more than its metadata could be decoded.
+    pub fn is_readable(&self) -> bool {
+        self.object().is_some() && !self.notes.iter().any(|note| note.starts_with(message::UNKNOWN_KIND))
+    }
+
+    /// Returns whether the value is an object whose deletion has begun.
+    pub fn is_in_deletion(&self) -> bool {
+        self.object().is_some_and(|object| object["metadata"]["deletionTimestamp"].is_string())
     }
 
     /// Returns one YAML document, with the notes as leading comments. It has no control character but the newline.

@@ -45,7 +45,11 @@ impl<'k> ObjectKey<'k> {
     /// Returns `None` unless the key has Kubernetes' layout. Another program may use the same layout, so only
     /// the value proves that the key is Kubernetes'.
     pub fn parse(key: &'k [u8]) -> Option<ObjectKey<'k>> {
-        let path = PREFIXES.iter().find_map(|prefix| key.strip_prefix(*prefix))?;
+        ObjectKey::parse_path(PREFIXES.iter().find_map(|prefix| key.strip_prefix(*prefix))?)
+    }
+
+    /// Parses the part of a key after the API server's prefix and its slash.
+    pub fn parse_path(path: &'k [u8]) -> Option<ObjectKey<'k>> {
         let (directory, name) = path.split_at(path.iter().rposition(|byte| *byte == b'/')? + 1);
         let (kind, rest) = split_kind(str::from_utf8(directory).ok()?)?;
         let namespace = rest.strip_suffix('/');
@@ -73,7 +77,8 @@ fn split_kind(directory: &str) -> Option<(&str, &str)> {
     (is_group && is_label(resource)).then(|| (&directory[..first.len() + 1 + resource.len()], rest))
 }
 
-fn is_label(text: &str) -> bool {
+/// Returns whether the text has the length and the characters of a DNS label, such as the name of a namespace.
+pub fn is_label(text: &str) -> bool {
     (1..=LABEL_LEN_MAX).contains(&text.len())
         && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
 }

@@ -1,7 +1,7 @@
 //! Reads the keys and objects that Kubernetes stores.
 //!
 //! [`Metadata`] cheaply reads the few fields that statistics need. [`Document`] decodes a whole value, and prints it
-//! as YAML.
+//! as YAML, also in a form that can be created again.
 //!
 //! Any client can write any bytes, so no input causes an error or a panic. Foreign or malformed input yields
 //! `None`, metadata without the unreadable fields, or a document of text or bytes.
@@ -10,11 +10,14 @@
 
 mod cbor;
 mod compression;
+mod creatable;
+pub mod difference;
 mod document;
 mod json;
 mod key;
 mod message;
 mod metadata;
+pub mod namespace;
 mod protobuf;
 mod schema;
 mod secrets;
@@ -23,7 +26,8 @@ mod time;
 mod tree;
 pub mod yaml;
 
+pub use creatable::Removed;
 pub use document::{Content, Document, to_yaml};
-pub use key::{ObjectKey, is_common_kind};
+pub use key::{ObjectKey, is_common_kind, is_label};
 pub use metadata::{Encoding, Metadata};
 pub use secrets::Secrets;

@@ -23,6 +23,9 @@ const FIELD_COUNT_MAX: usize = 1_000_000;
 /// `ObjectMeta.clusterName`, which was removed in Kubernetes 1.25. Every older object has it, empty.
 const META_CLUSTER_NAME: u32 = 15;
 
+/// The beginning of the note on an object of which only the metadata is decoded.
+pub const UNKNOWN_KIND: &str = "unknown kind";
+
 type Object = Map<String, Value>;
 
 /// Decodes a `runtime.Unknown`, the envelope of every object. Adds a note if a part has no known name.
@@ -41,7 +44,7 @@ pub fn decode(envelope: &[u8], notes: &mut Vec<String>) -> Option<Value> {
         None => {
             let size = raw.len();
             notes.push(format!(
-                "unknown kind, so only the metadata of its {size} bytes is shown: read it through the API"
+                "{UNKNOWN_KIND}, so only the metadata of its {size} bytes is shown: read it through the API"
             ));
             decoder.metadata_only(raw)?
         }
