@@ -97,6 +97,12 @@ impl Tables {
     }
 }
 
+impl replay::tables::Tables for Tables {
+    fn read(&self, bucket: Bucket) -> bolt::Result<Vec<(&[u8], &[u8])>> {
+        Ok(self.pairs(bucket).collect())
+    }
+}
+
 #[derive(Clone, Default)]
 pub(crate) struct Image {
     /// Names the source in the report.

@@ -188,7 +188,7 @@ impl Losses {
         for entry in entries {
             let operations = Operations::of(entry);
             let is_certain = |range: &KeyRange| matches!(range, KeyRange::One(key) if certain.contains(key));
-            let has_lease = |id| LeaseId::from_wire(id).is_none_or(|id| replay.lessor.contains(id));
+            let has_lease = |id| LeaseId::from_wire(id).is_none_or(|id| replay.machine.lessor.contains(id));
             let may_lack_lease = image.broken.contains(&Bucket::Lease)
                 && !operations.puts.iter().all(|put| has_lease(put.lease));
             if may_lack_lease || !operations.conditions.iter().all(is_certain) {

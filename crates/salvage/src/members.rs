@@ -17,10 +17,7 @@ use crate::plan::{Options, Others};
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
 pub(crate) fn cluster_of(tables: &Tables) -> Result<Cluster> {
-    let kinds =
-        [membership::Bucket::Members, membership::Bucket::MembersRemoved, membership::Bucket::Cluster];
-    let pairs = kinds.map(|kind| tables.pairs(kind.into()).map(move |(key, value)| (kind, key, value)));
-    Cluster::restore(pairs.into_iter().flatten()).map_err(|error| Error::Unloadable(error.to_string()))
+    replay::tables::cluster(tables).map_err(|error| Error::Unloadable(error.to_string()))
 }
 
 /// Replaces a damaged list of members by the one in the newest readable `.snap` file.

@@ -1,25 +1,19 @@
 //! Applies log entries to an image in memory, with the same code as a member.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use apply::{Alarms, CommandError, Request, State};
 use bytes::Bytes;
-use lease::{CheckpointPolicy, Lessor};
-use membership::{MemberChange, MemberId};
-use mvcc::{
-    Answer, Change, ChangeKind, FileRef, FindHint, Record, RecordKey, RecordSource, SourceError, Store, Visit,
-};
-use raft::{ConfChangeType, ConfChangeV2, Entry, EntryKind};
-use storage::{Applied, Bucket, SCHEDULED_COMPACT, Write};
+use mvcc::{Change, ChangeKind, FileRef, FindHint, Record, RecordKey, RecordSource, SourceError, Visit};
+use raft::Entry;
+use replay::Machine;
+use replay::tables::file_write;
+use storage::{Applied, Bucket};
 
 use crate::error::{Error, Result};
 use crate::image::{Image, Slot, Tables};
-use crate::members::cluster_of;
 
 pub(crate) struct Replay {
-    state: State,
-    pub lessor: Lessor,
+    pub machine: Machine,
     /// The tables after the entries applied so far.
     pub tables: Tables,
 }
@@ -30,75 +24,29 @@ pub(crate) struct Unappliable;
 impl Replay {
     /// Starts from the first `count` of `records`.
     pub fn new(records: &Arc<Vec<Slot>>, count: usize, tables: Tables) -> Result<Replay> {
-        let failed = |error: &dyn std::error::Error| Error::Unloadable(error.to_string());
-        // The timing only sets the shortest TTL, for which the defaults are assumed.
-        let config = lease::Config::for_election(10, Duration::from_millis(100), CheckpointPolicy::Off);
-        let leases =
-            tables.pairs(Bucket::Lease).filter_map(|(id, lease)| lease::Record::decode(id, lease).ok());
-        let mut lessor = Lessor::restore(config, leases);
+        let leases = tables
+            .pairs(Bucket::Lease)
+            .filter_map(|(id, lease)| lease::Record::decode(id, lease).ok())
+            .collect();
         let source = Arc::new(Source { records: records.clone(), count });
-        let mut attach = |key: &[u8], id| _ = lessor.attach(id, key);
-        let restored = Store::restore(source, tables.compactions(), &mut attach).map_err(|it| failed(&it))?;
-        let alarms =
-            Alarms::restore(tables.pairs(Bucket::Alarm).map(|(key, _)| key)).map_err(|it| failed(&it))?;
-        let kinds = [auth::Bucket::Auth, auth::Bucket::AuthUsers, auth::Bucket::AuthRoles];
-        let pairs = kinds.map(|kind| tables.pairs(kind.into()).map(move |(key, value)| (kind, key, value)));
-        let auth = auth::Store::restore(pairs.into_iter().flatten()).map_err(|it| failed(&it))?;
-        let state = State::new(restored.store, alarms, cluster_of(&tables)?, auth);
-        Ok(Replay { state, lessor, tables })
+        let restored =
+            Machine::restore(&tables, leases, source, tables.compactions(), &|_, work| work(&mut || ()));
+        let (machine, _) = restored.map_err(|error| Error::Unloadable(error.to_string()))?;
+        Ok(Replay { machine, tables })
     }
 
     /// Applies one entry. Returns the records that it has written.
     pub fn apply(&mut self, entry: &Entry) -> std::result::Result<Vec<Slot>, Unappliable> {
-        if entry.kind != EntryKind::Normal {
-            self.change_members(entry).ok_or(Unappliable)?;
-        } else if !entry.data.is_empty() {
-            match Request::decode(entry.data.clone()) {
-                Ok(Request { caller, command, .. }) => {
-                    let applied = self.state.apply(&mut self.lessor, &caller, command, Answer::Unwanted);
-                    // A rejected request was rejected by the member, too.
-                    let _rejected = applied.map_err(|_| Unappliable)?;
-                }
-                // The keys of the v2 API are no part of the database file.
-                Err(CommandError::V2 { .. }) => {}
-                Err(_) => return Err(Unappliable),
-            }
-        }
-        let effects = self.state.take_effects();
-        for write in effects.writes {
-            self.tables.apply(match write {
-                apply::Write::Membership(write) => write.into(),
-                apply::Write::Auth(write) => write.into(),
-                apply::Write::Lease { key, value } => Write { bucket: Bucket::Lease, key, value },
-                apply::Write::Alarm { key, value } => Write { bucket: Bucket::Alarm, key, value },
-                apply::Write::ScheduledCompaction { value } => Write::meta(SCHEDULED_COMPACT, value),
-            });
-        }
+        let effects = self.machine.apply(entry).map_err(|_| Unappliable)?;
+        effects.writes.into_iter().for_each(|write| self.tables.apply(file_write(write)));
         Ok(effects.changes.into_iter().map(stored).collect())
-    }
-
-    /// Applies a configuration change to the list of members. Returns `None` if the entry is malformed.
-    fn change_members(&mut self, entry: &Entry) -> Option<()> {
-        let change = ConfChangeV2::from_entry(entry).ok()??;
-        let [single] = change.changes[..] else { return Some(()) };
-        let change = match single.change {
-            ConfChangeType::AddNode => MemberChange::from_add_context(&change.context, false).ok()?,
-            ConfChangeType::AddLearnerNode => MemberChange::from_add_context(&change.context, true).ok()?,
-            ConfChangeType::UpdateNode => MemberChange::from_update_context(&change.context).ok()?,
-            ConfChangeType::RemoveNode => MemberChange::Remove(MemberId(single.node_id)),
-        };
-        if self.state.cluster.validate(&change, usize::MAX).is_ok() {
-            let writes = self.state.cluster.apply(change);
-            self.state.record_membership(writes);
-        }
-        Some(())
     }
 
     /// Ends the replay, and moves its `records` and its tables into `image`, which is then at `applied`.
     pub fn finish(self, image: &mut Image, records: Vec<Slot>, applied: Applied) {
-        let Replay { state, tables, .. } = self;
+        let Replay { machine, tables } = self;
         // The store shares the image's records, which would be copied otherwise.
-        drop(state);
+        drop(machine);
         Arc::make_mut(&mut image.records).extend(records);
         image.tables = tables;
         image.tables.set_applied(applied);

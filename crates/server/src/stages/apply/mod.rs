@@ -18,7 +18,8 @@ use crossbeam_channel::Receiver;
 use membership::Version;
 use mvcc::{ChangeKind, IndexCompactionState, MvccError, SourceError};
 use raft::{ConfState, Entry, EntryKind, Index, Term};
-use storage::{Applied, Bucket, SCHEDULED_COMPACT, Write, v2_store};
+use replay::tables::file_write;
+use storage::{Applied, v2_store};
 use tokio::runtime::Handle;
 
 use crate::background::DutyCycle;
@@ -518,15 +519,5 @@ fn put_bytes(change: &mvcc::Change) -> usize {
             change.key.len() + mvcc::Record::parse(&change.kv).map_or(0, |record| record.value.len())
         }
         ChangeKind::Delete => 0,
-    }
-}
-
-fn file_write(write: apply::Write) -> Write {
-    match write {
-        apply::Write::Membership(write) => write.into(),
-        apply::Write::Lease { key, value } => Write { bucket: Bucket::Lease, key, value },
-        apply::Write::Auth(write) => write.into(),
-        apply::Write::Alarm { key, value } => Write { bucket: Bucket::Alarm, key, value },
-        apply::Write::ScheduledCompaction { value } => Write::meta(SCHEDULED_COMPACT, value),
     }
 }

@@ -9,15 +9,14 @@ use bolt::ReadTx;
 use lease::{CheckpointPolicy, Lessor};
 use membership::{Cluster, Version};
 use mvcc::{CompactionsOnFile, Store, Workers};
-use raft::ConfState;
-use storage::{Applied, Bucket, FileSource};
+use replay::tables::{self, STORAGE_VERSION_MAX};
+use storage::{Applied, FileSource};
 
 use crate::config::Config;
 use crate::state::inputs::Restored;
 use crate::state::version;
 
-/// The newest storage version that this release reads.
-const STORAGE_VERSION_MAX: Version = Version::new(3, 7);
+pub use tables::conf_state_of;
 
 /// The replicated state without the keys.
 pub struct Parts {
@@ -70,8 +69,8 @@ pub fn parts(tx: &ReadTx, path: &Path, config: &Config) -> Result<Parts, String>
         storage_version,
         cluster,
         applied: storage::applied(tx).map_err(|error| with_path(path, &error))?,
-        alarms: alarms(tx, path)?,
-        auth: auth(tx, path)?,
+        alarms: tables::alarms(tx).map_err(|error| with_path(path, &error))?,
+        auth: tables::auth(tx).map_err(|error| with_path(path, &error))?,
         lessor: lessor(tx, path, config)?,
         compactions: storage::compactions(tx).map_err(|error| with_path(path, &error))?,
     })
@@ -83,54 +82,16 @@ pub fn is_too_new(tx: &ReadTx, path: &Path) -> bool {
         || cluster(tx, path).is_ok_and(|cluster| cluster.version().and_then(version::refusal).is_some())
 }
 
-/// Returns the raft configuration for a member list. The list is saved in the same transaction as the applied
-/// index, so it is the configuration at that index. The configuration in a snapshot record may be older.
-/// Source: etcd 3.7 `server/etcdserver/bootstrap.go`.
-pub fn conf_state_of(cluster: &Cluster) -> ConfState {
-    let ids = |are_learners: bool| {
-        cluster.members().filter(move |member| member.is_learner == are_learners).map(|member| member.id.0)
-    };
-    ConfState { learners: ids(true).collect(), ..ConfState::of_voters(ids(false)) }
-}
-
 /// Reads the members and the cluster version.
 pub fn cluster(tx: &ReadTx, path: &Path) -> Result<Cluster, String> {
-    let mut records = Vec::new();
-    let buckets = [
-        (Bucket::Members, membership::Bucket::Members),
-        (Bucket::MembersRemoved, membership::Bucket::MembersRemoved),
-        (Bucket::Cluster, membership::Bucket::Cluster),
-    ];
-    for (bucket, kind) in buckets {
-        let pairs = storage::pairs(tx, bucket).map_err(|error| with_path(path, &error))?;
-        records.extend(pairs.into_iter().map(|(key, value)| (kind, key, value)));
-    }
-    Cluster::restore(records).map_err(|error| with_path(path, &error))
-}
-
-fn auth(tx: &ReadTx, path: &Path) -> Result<auth::Store, String> {
-    let mut records = Vec::new();
-    for kind in [auth::Bucket::Auth, auth::Bucket::AuthUsers, auth::Bucket::AuthRoles] {
-        let pairs = storage::pairs(tx, kind.into()).map_err(|error| with_path(path, &error))?;
-        records.extend(pairs.into_iter().map(|(key, value)| (kind, key, value)));
-    }
-    auth::Store::restore(records).map_err(|error| with_path(path, &error))
-}
-
-fn alarms(tx: &ReadTx, path: &Path) -> Result<Alarms, String> {
-    let pairs = storage::pairs(tx, Bucket::Alarm).map_err(|error| with_path(path, &error))?;
-    Alarms::restore(pairs.into_iter().map(|(key, _)| key))
-        .map_err(|error| with_path(path, &format!("read alarm: {error}")))
+    tables::cluster(tx).map_err(|error| with_path(path, &error))
 }
 
 fn lessor(tx: &ReadTx, path: &Path, config: &Config) -> Result<Lessor, String> {
     let checkpoints = config.lease_checkpoint_interval.map_or(CheckpointPolicy::Off, CheckpointPolicy::Every);
     let lease_config =
         lease::Config::for_election(config.election_ticks(), config.heartbeat_interval, checkpoints);
-    let pairs = storage::pairs(tx, Bucket::Lease).map_err(|error| with_path(path, &error))?;
-    let records: Result<Vec<_>, _> =
-        pairs.into_iter().map(|(key, value)| lease::Record::decode(key, value)).collect();
-    let records = records.map_err(|error| with_path(path, &format!("read lease: {error}")))?;
+    let records = tables::leases(tx).map_err(|error| with_path(path, &error))?;
     Ok(Lessor::restore(lease_config, records))
 }
 
