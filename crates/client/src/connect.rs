@@ -17,9 +17,9 @@ use tonic::body::Body;
 use transport::dial::TcpDialer;
 use transport::tls::error_text;
 
+use crate::HttpProxy;
 use crate::config::Windows;
 use crate::endpoint::{Address, Endpoint};
-use crate::http_proxy::HttpProxy;
 use crate::observed::{Greeting, Observed};
 use crate::ping_interval::PingInterval;
 
@@ -99,7 +99,7 @@ impl Connector {
     async fn open(&self, endpoint: &Endpoint) -> io::Result<Box<dyn Stream>> {
         Ok(match (endpoint.address(), &self.http_proxy) {
             (Address::Tcp(target), Some(proxy)) if proxy.applies_to(target) => {
-                Box::new(proxy.connect(&self.tcp, target).await?)
+                Box::new(proxy.connect(&self.tcp, target, proto::version::USER_AGENT).await?)
             }
             (Address::Tcp(target), _) => Box::new(self.tcp.connect_to(target).await?),
             (Address::Unix(path), _) => Box::new(connect_unix(path).await?),

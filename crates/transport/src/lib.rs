@@ -1,6 +1,7 @@
 //! Sockets, DNS and TLS for client and peer connections. Named after etcd's `client/pkg/transport`.
 //!
 //! - [`listen`] binds listen URLs like Go's `net.Listen`, and [`dial`] opens outgoing connections.
+//! - [`http_proxy`] tunnels them through a proxy.
 //! - [`tls`] builds rustls configurations from flags and files, and reloads certificates when they change.
 //! - [`Security`] distinguishes plain from TLS connections on one port.
 
@@ -8,6 +9,7 @@ mod accept;
 pub mod dial;
 pub mod dns;
 mod handshakes;
+pub mod http_proxy;
 pub mod listen;
 pub mod redact;
 mod secured;

@@ -2,13 +2,14 @@
 //!
 //! A key gets there when its text is passed in place of its path, as in `--key-file="$KEY"`.
 
-const MASK: &str = "[redacted]";
+pub const MASK: &str = "***";
+const AGE_KEY_BEGIN: &str = "AGE-SECRET-KEY-";
 const PEM_BEGIN: &str = "-----BEGIN";
 const PEM_END: &str = "-----END";
 
 /// Parts of flag and variable names that mark the value as secret. They also match variables that etcd does not
 /// know, such as `ETCD_ROOT_PASSWORD`.
-const SECRET_NAMES: [&str; 3] = ["passw", "secret", "jwt-token"];
+const SECRET_NAMES: [&str; 5] = ["passw", "secret", "jwt-token", "session-token", "access-key"];
 
 /// Returns a command line with its secrets masked.
 pub fn arguments(arguments: &[String]) -> Vec<String> {
@@ -21,7 +22,7 @@ pub fn arguments(arguments: &[String]) -> Vec<String> {
             _ if in_pem => MASK.to_owned(),
             _ if is_flag(previous) && value(previous, argument) != *argument => value(previous, argument),
             Some((flag, given)) if is_flag(flag) => format!("{flag}={}", value(flag, given)),
-            _ => pem(argument),
+            _ => text(argument),
         });
         in_pem = (in_pem || argument.contains(PEM_BEGIN)) && !argument.contains(PEM_END);
         previous = argument;
@@ -41,7 +42,30 @@ pub fn value(name: &str, value: &str) -> String {
     }
     match value.split_once(':') {
         Some((user, _)) if name.ends_with("-user") => format!("{user}:{MASK}"),
-        _ => pem(value),
+        _ if name.contains("s3-") && !value.contains("://") => text(&user_info(value)),
+        _ => text(value),
+    }
+}
+
+/// Returns any text with pasted keys and the credentials in URLs masked.
+pub fn text(text: &str) -> String {
+    let text = match text.split_once(AGE_KEY_BEGIN) {
+        Some((before, _)) => pem(&format!("{before}{MASK}")),
+        None => pem(text),
+    };
+    let mut parts = text.split("://");
+    let first = parts.next().map(str::to_owned);
+    first.into_iter().chain(parts.map(user_info)).collect::<Vec<_>>().join("://")
+}
+
+/// Masks the credentials with which `rest`, a URL without its scheme, begins.
+fn user_info(rest: &str) -> String {
+    let word = rest.split(' ').next().unwrap_or_default();
+    // An S3 secret key may contain `/`, and is often pasted unescaped.
+    let is_user_info = |before: &str| before.split_once('/').is_none_or(|(first, _)| first.contains(':'));
+    match word.rfind('@') {
+        Some(at @ 1..) if is_user_info(&word[..at]) => format!("{MASK}{}", &rest[at..]),
+        _ => rest.to_owned(),
     }
 }
 
@@ -60,13 +84,14 @@ mod tests {
     #[test]
     fn only_secrets_are_masked() {
         for (given, expected) in [
-            ("--discovery-password=a=b --name m", "--discovery-password=[redacted] --name m"),
-            ("-discovery-password -a=b --name=m", "-discovery-password [redacted] --name=m"),
-            ("--pre-vote --discovery-user=u:p", "--pre-vote --discovery-user=u:[redacted]"),
-            (
-                "--key-file=-----BEGIN YQ== -----END m",
-                "--key-file=[redacted PEM data] [redacted] [redacted] m",
-            ),
+            ("--discovery-password=a=b --name m", "--discovery-password=*** --name m"),
+            ("-discovery-password -a=b --name=m", "-discovery-password *** --name=m"),
+            ("--pre-vote --discovery-user=u:p", "--pre-vote --discovery-user=u:***"),
+            ("--key-file=-----BEGIN YQ== -----END m", "--key-file=[redacted PEM data] *** *** m"),
+            ("--s3-secret-key a --s3-session-token=b", "--s3-secret-key *** --s3-session-token=***"),
+            ("--s3-proxy http://u:p@h:1 --s3-proxy=u:p@h", "--s3-proxy http://***@h:1 --s3-proxy=***@h"),
+            ("--s3-endpoint=https://k:a/b@h --a=unix:///b@c", "--s3-endpoint=https://***@h --a=unix:///b@c"),
+            ("--archive-identity AGE-SECRET-KEY-1A", "--archive-identity ***"),
             ("--key-file /secret/k --discovery-user u", "--key-file /secret/k --discovery-user u"),
         ] {
             let words: Vec<String> = given.split(' ').map(str::to_owned).collect();

@@ -50,6 +50,12 @@ impl Roots {
         read_authorities(path)?.into_iter().map(root).collect::<Result<_, _>>().map(Roots)
     }
 
+    pub(super) fn parse(source: &Path, pem: &[u8]) -> Result<Roots, TlsError> {
+        let ders = super::pem::authorities(pem).map_err(|why| TlsError::content(source, why))?;
+        let roots = ders.into_iter().map(Root::new).collect::<Result<_, _>>();
+        roots.map(Roots).map_err(|why| TlsError::content(source, why))
+    }
+
     /// Loads the system's roots, skipping those that cannot be parsed.
     pub(super) fn of_the_system() -> Roots {
         let found = rustls_native_certs::load_native_certs().certs;

@@ -47,15 +47,26 @@ impl DialOptions {
     /// # Errors
     /// Fails if a file or an option is unusable.
     pub fn client_config(&self) -> Result<Arc<ClientConfig>, TlsError> {
+        self.config_with(|| match &self.trusted_ca_file {
+            Some(path) => Ok(self.in_use.add_authorities(path, Roots::read(path)?)),
+            None => Ok(Arc::new(Roots::of_the_system())),
+        })
+    }
+
+    /// Builds the configuration with the roots in `pem`, in place of `trusted_ca_file`. Errors name `source`.
+    pub fn client_config_trusting(&self, source: &str, pem: &[u8]) -> Result<Arc<ClientConfig>, TlsError> {
+        self.config_with(|| Roots::parse(source.as_ref(), pem).map(Arc::new))
+    }
+
+    fn config_with(
+        &self,
+        roots: impl FnOnce() -> Result<Arc<Roots>, TlsError>,
+    ) -> Result<Arc<ClientConfig>, TlsError> {
         let mut provider = provider::for_client();
         provider.cipher_suites = cipher::select(&self.cipher_suites, &provider.cipher_suites)?;
         let provider = Arc::new(provider);
         let versions = TlsOptions::versions(self.min_version, self.max_version)?;
-        let roots = match (&self.trusted_ca_file, self.skip_verify) {
-            (_, true) => None,
-            (Some(path), false) => Some(self.in_use.add_authorities(path, Roots::read(path)?)),
-            (None, false) => Some(Arc::new(Roots::of_the_system())),
-        };
+        let roots = (!self.skip_verify).then(roots).transpose()?;
         let allowed = Allowed::new(&self.allowed_cns, &self.allowed_hostnames)?;
         let verifier =
             ServerVerifier { roots, allowed, algorithms: provider.signature_verification_algorithms };

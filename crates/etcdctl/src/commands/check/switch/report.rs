@@ -134,15 +134,7 @@ impl Report {
 
 /// Masks pasted keys and the credentials in URLs, and puts the text on one line.
 fn without_secrets(text: &str) -> String {
-    let text = redact::pem(text).replace(char::is_control, " ");
-    let parts = text.split("://").enumerate().map(|(index, part)| {
-        let authority = part.split([' ', '/']).next().unwrap_or_default();
-        match authority.rfind('@') {
-            Some(at) if index > 0 => format!("[redacted]{}", &part[at..]),
-            _ => part.to_owned(),
-        }
-    });
-    parts.collect::<Vec<_>>().join("://")
+    redact::text(&text.replace(char::is_control, " "))
 }
 
 /// Formats a size in binary units: `1.9 GiB`, `41 GiB`.

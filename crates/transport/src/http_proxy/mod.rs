@@ -1,4 +1,4 @@
-//! Tunnels through the HTTP proxy that `HTTPS_PROXY` names.
+//! Tunnels through an HTTP proxy, such as the one that `HTTPS_PROXY` names.
 //!
 //! hyper-util's `Tunnel` drops the bytes that arrive together with the proxy's response, such as the member's
 //! first frame. Its errors also omit the proxy's status line.
@@ -8,7 +8,7 @@
 
 mod exceptions;
 
-use std::io;
+use std::{fmt, io};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use golang::net_url;
@@ -16,17 +16,19 @@ use golang::quote::quote;
 use golang::url::split_host_port;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use transport::dial::TcpDialer;
 
+use crate::dial::TcpDialer;
 use exceptions::Exceptions;
 
 /// Source: grpc-go's DNS resolver.
 const DEFAULT_PORT: &str = "443";
 const RESPONSE_HEAD_MAX_BYTES: usize = 64 << 10;
 
-/// Does not implement `Debug`, because it may hold a password.
+/// Displays as its setting and address, without its password.
 #[derive(Clone)]
 pub struct HttpProxy {
+    /// The variable or flag that names the proxy.
+    setting: &'static str,
     /// `host:port`.
     address: String,
     /// `user:password` in base64.
@@ -39,31 +41,52 @@ impl HttpProxy {
     pub fn from_environment() -> Option<HttpProxy> {
         let read = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let either = |name: &str| read(name).or_else(|| read(&name.to_lowercase()));
-        HttpProxy::parse(&either("HTTPS_PROXY")?, &either("NO_PROXY").unwrap_or_default())
+        HttpProxy::parse(
+            "HTTPS_PROXY",
+            &either("HTTPS_PROXY")?,
+            &either("NO_PROXY").unwrap_or_default(),
+            DEFAULT_PORT,
+        )
     }
 
-    fn parse(url: &str, no_proxy: &str) -> Option<HttpProxy> {
+    /// Parses a proxy for plain HTTP and HTTPS requests, whose port defaults to 80. Returns `None` if `url` is malformed.
+    pub fn for_http(setting: &'static str, url: &str, no_proxy: &str) -> Option<HttpProxy> {
+        HttpProxy::parse(setting, url, no_proxy, "80")
+    }
+
+    fn parse(setting: &'static str, url: &str, no_proxy: &str, default_port: &str) -> Option<HttpProxy> {
         let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
         let host = net_url::parse(&url).ok().map(|url| url.host).filter(|host| !host.is_empty())?;
         let encode = |(user, password)| BASE64_STANDARD.encode(format!("{user}:{password}"));
         Some(HttpProxy {
-            address: if split_host_port(&host).is_some() { host } else { format!("{host}:{DEFAULT_PORT}") },
+            setting,
+            address: if split_host_port(&host).is_some() { host } else { format!("{host}:{default_port}") },
             credentials: net_url::user_and_password(&url).map(encode),
             exceptions: Exceptions::parse(no_proxy),
         })
     }
 
+    /// Returns `host:port`.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Returns the value of the header `Proxy-Authorization`, if the proxy's URL has credentials.
+    pub fn authorization(&self) -> Option<String> {
+        self.credentials.as_ref().map(|credentials| format!("Basic {credentials}"))
+    }
+
     /// Returns whether `target` (`host:port`) is reached through the proxy.
-    pub(crate) fn applies_to(&self, target: &str) -> bool {
+    pub fn applies_to(&self, target: &str) -> bool {
         let (host, port) = split_host_port(target).unwrap_or((target, DEFAULT_PORT));
         !self.exceptions.contains(host, port)
     }
 
     /// Opens a tunnel to `target`. The proxy resolves the name. Errors name the proxy, but not its credentials.
-    pub(crate) async fn connect(&self, dialer: &TcpDialer, target: &str) -> io::Result<TcpStream> {
-        let failed = |error| io::Error::other(format!("through HTTPS_PROXY {}: {error}", self.address));
+    pub async fn connect(&self, dialer: &TcpDialer, target: &str, agent: &str) -> io::Result<TcpStream> {
+        let failed = |error| io::Error::other(format!("through {self}: {error}"));
         let mut stream = dialer.connect_to(&self.address).await.map_err(failed)?;
-        self.handshake(&mut stream, target).await.map_err(failed)?;
+        self.handshake(&mut stream, target, agent).await.map_err(failed)?;
         Ok(stream)
     }
 
@@ -71,14 +94,14 @@ impl HttpProxy {
         &self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         target: &str,
+        agent: &str,
     ) -> io::Result<()> {
         if !target.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(io::Error::other("invalid character in address"));
         }
-        let agent = proto::version::USER_AGENT;
         let mut request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\nUser-Agent: {agent}\r\n");
-        if let Some(credentials) = &self.credentials {
-            request += &format!("Proxy-Authorization: Basic {credentials}\r\n");
+        if let Some(authorization) = self.authorization() {
+            request += &format!("Proxy-Authorization: {authorization}\r\n");
         }
         stream.write_all((request + "\r\n").as_bytes()).await?;
         let head = read_head(stream).await?;
@@ -90,6 +113,18 @@ impl HttpProxy {
             "failed to do connect handshake, response: {}",
             quote(status.as_bytes())
         )))
+    }
+}
+
+impl fmt::Display for HttpProxy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.setting, self.address)
+    }
+}
+
+impl fmt::Debug for HttpProxy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 
@@ -111,9 +146,9 @@ mod tests {
 
     /// Returns the request that was sent and the part of the response that was left unread.
     async fn handshake(target: &str, response: &str) -> io::Result<(String, Vec<u8>)> {
-        let proxy = HttpProxy::parse("Aladdin:open%20sesame@proxy", "").unwrap();
+        let proxy = HttpProxy::for_http("HTTPS_PROXY", "Aladdin:open%20sesame@proxy", "").unwrap();
         let mut stream = tokio::io::join(response.as_bytes(), Vec::new());
-        proxy.handshake(&mut stream, target).await?;
+        proxy.handshake(&mut stream, target, "test").await?;
         let (unread, request) = stream.into_inner();
         Ok((String::from_utf8(request).unwrap(), unread.to_vec()))
     }
