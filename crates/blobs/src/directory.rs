@@ -1,5 +1,6 @@
 //! Blobs as files below a directory, which several machines may share.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
@@ -7,14 +8,17 @@ use std::io::{self, Read, Write};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 use disk::{Disk, RealDisk};
 
-use crate::{Blob, Blobs, Children, Error, ErrorKind, Progress};
+use crate::{Blob, Blobs, Children, Error, ErrorKind, Progress, join};
 
 /// Ends the name of a file that is still being written.
 const UNFINISHED: &str = ".unfinished";
+/// An unfinished file that nobody wrote to for this long was left by a crash. Other machines may be writing newer ones.
+const UNFINISHED_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 const COPY_BYTES: u64 = 8 << 20;
 
 pub struct Directory {
@@ -32,7 +36,7 @@ impl Directory {
         let path = self.root.join(name);
         let dir = disk::parent_of(&path);
         let unfinished =
-            self.root.join(format!("{name}.{:x}{UNFINISHED}", RandomState::new().hash_one(name)));
+            self.root.join(format!("{name}.{:016x}{UNFINISHED}", RandomState::new().hash_one(name)));
         let written = disk::make_dirs(&RealDisk, dir).and_then(|()| {
             let mut file = File::options().write(true).create_new(true).mode(0o600).open(&unfinished)?;
             fill(&mut file)?;
@@ -42,9 +46,10 @@ impl Directory {
         });
         written.map_err(|error| {
             fs::remove_file(&unfinished).ok();
-            error
-                .downcast()
-                .unwrap_or_else(|error| Error { kind: ErrorKind::Failed, ..failed("write", &path, &error) })
+            error.downcast().unwrap_or_else(|error| Error {
+                kind: ErrorKind::Failed,
+                ..Error::of_file("write", &path, &error)
+            })
         })
     }
 
@@ -73,7 +78,7 @@ impl Blobs for Directory {
     }
 
     fn upload(&self, name: &str, file: &Path, progress: &mut Progress<'_>) -> Result<(), Error> {
-        let source = File::open(file).map_err(|error| failed("open", file, &error))?;
+        let source = File::open(file).map_err(|error| Error::of_file("open", file, &error))?;
         self.write(name, |target| {
             let mut done = 0;
             while let count @ 1.. = io::copy(&mut (&source).take(COPY_BYTES), target)? {
@@ -96,7 +101,7 @@ impl Blobs for Directory {
         let path = self.root.join(name);
         let mut bytes = vec![0; (range.end - range.start) as usize];
         let read = File::open(&path).and_then(|file| file.read_exact_at(&mut bytes, range.start));
-        read.map(|()| bytes.into()).map_err(|error| failed("read", &path, &error))
+        read.map(|()| bytes.into()).map_err(|error| Error::of_file("read", &path, &error))
     }
 
     fn list(&self, folder: &str, after: Option<&str>) -> Result<Vec<Blob>, Error> {
@@ -108,7 +113,7 @@ impl Blobs for Directory {
 
     fn children(&self, folder: &str) -> Result<Children, Error> {
         let dir = self.root.join(folder);
-        let failed = |error| failed("list", &dir, &error);
+        let failed = |error| Error::of_file("list", &dir, &error);
         let mut children = Children::default();
         for entry in if_found(fs::read_dir(&dir)).map_err(failed)?.into_iter().flatten() {
             let entry = entry.map_err(failed)?;
@@ -127,9 +132,12 @@ impl Blobs for Directory {
     }
 
     fn delete(&self, names: &[String]) -> Result<(), Error> {
+        let folders: BTreeSet<&str> =
+            names.iter().map(|name| name.rsplit_once('/').map_or("", |it| it.0)).collect();
+        folders.into_iter().for_each(|folder| remove_leftovers(&self.root.join(folder)));
         for name in names {
             let path = self.root.join(name);
-            if_found(fs::remove_file(&path)).map_err(|error| failed("delete", &path, &error))?;
+            if_found(fs::remove_file(&path)).map_err(|error| Error::of_file("delete", &path, &error))?;
             // As in a bucket, a folder exists only while it holds something.
             for dir in path.ancestors().skip(1).take(name.matches('/').count()) {
                 if fs::remove_dir(dir).is_err() {
@@ -141,8 +149,20 @@ impl Blobs for Directory {
     }
 }
 
-fn join(folder: &str, name: &str) -> String {
-    if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }
+/// Removes the unfinished files that crashes left in `dir`. Retention deletes in every folder, and so gets here.
+fn remove_leftovers(dir: &Path) {
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        let age = || entry.metadata().ok()?.modified().ok()?.elapsed().ok();
+        if is_unfinished(&entry.file_name().to_string_lossy()) && age() > Some(UNFINISHED_AGE_MAX) {
+            fs::remove_file(entry.path()).ok();
+        }
+    }
+}
+
+/// Returns whether [`Directory::write`] could have chosen `name`.
+fn is_unfinished(name: &str) -> bool {
+    let tag = name.strip_suffix(UNFINISHED).and_then(|stem| stem.rsplit_once('.'));
+    tag.is_some_and(|(_, tag)| tag.len() == 16 && u64::from_str_radix(tag, 16).is_ok())
 }
 
 fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
@@ -152,7 +172,24 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-fn failed(action: &str, path: &Path, error: &io::Error) -> Error {
-    let kind = if error.kind() == io::ErrorKind::NotFound { ErrorKind::NotFound } else { ErrorKind::Failed };
-    Error { kind, text: format!("{action} {}: {error}", path.display()) }
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::*;
+
+    #[test]
+    fn deleting_removes_only_our_old_unfinished_files() {
+        let root = tempfile::tempdir().unwrap();
+        let blobs = Directory::new(root.path());
+        blobs.put("log/a", Bytes::new()).unwrap();
+        let names = ["b.00000000000000ab.unfinished", "c.00000000000000ab.unfinished", "foreign.unfinished"];
+        for (name, days) in names.into_iter().zip([2, 0, 2]) {
+            let file = File::create(root.path().join("log").join(name)).unwrap();
+            file.set_modified(SystemTime::now() - UNFINISHED_AGE_MAX * days).unwrap();
+        }
+        blobs.delete(&["log/a".to_owned()]).unwrap();
+        assert_eq!(names.map(|name| root.path().join("log").join(name).exists()), [false, true, true]);
+        assert_eq!(blobs.list("", None), Ok(Vec::new()));
+    }
 }

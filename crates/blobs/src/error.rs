@@ -1,6 +1,7 @@
 //! Why a call failed.
 
-use std::fmt;
+use std::path::Path;
+use std::{fmt, io};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
@@ -19,6 +20,12 @@ pub struct Error {
 }
 
 impl Error {
+    pub(crate) fn of_file(action: &str, path: &Path, error: &io::Error) -> Error {
+        let kind =
+            if error.kind() == io::ErrorKind::NotFound { ErrorKind::NotFound } else { ErrorKind::Failed };
+        Error { kind, text: format!("{action} {}: {error}", path.display()) }
+    }
+
     pub(crate) fn stopped() -> Error {
         Error { kind: ErrorKind::Stopped, text: "the upload was stopped".to_owned() }
     }

@@ -6,6 +6,7 @@
 mod directory;
 mod error;
 mod reader;
+mod s3;
 
 use std::fmt::Display;
 use std::ops::{ControlFlow, Range};
@@ -16,6 +17,7 @@ use bytes::Bytes;
 pub use directory::Directory;
 pub use error::{Error, ErrorKind};
 pub use reader::Reader;
+pub use s3::{Bucket, BucketLookup, Endpoint, Folder, Proxy, Region, S3, S3Options, Secret};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Blob {
@@ -31,7 +33,8 @@ pub struct Children {
     pub blobs: Vec<Blob>,
 }
 
-/// Receives the number of bytes that are done. `Break` ends the call with [`ErrorKind::Stopped`].
+/// Receives the number of bytes that are done. The number may repeat or start over.
+/// `Break` ends the call with [`ErrorKind::Stopped`].
 pub type Progress<'a> = dyn FnMut(u64) -> ControlFlow<()> + 'a;
 
 /// A place for blobs. It displays as its address, without secrets: `s3://prod-etcd/eu-1`, `/mnt/archive`.
@@ -42,7 +45,7 @@ pub trait Blobs: Display + Send + Sync {
     fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error>;
 
     /// Writes the content of a local file, in parts. After a failure, another call with the same name and the same
-    /// unchanged file resumes the upload.
+    /// unchanged file resumes the upload. Until then, or until [`Blobs::abandon`], a hidden file may lie beside `file`.
     fn upload(&self, name: &str, file: &Path, progress: &mut Progress<'_>) -> Result<(), Error>;
 
     /// Discards the parts of an upload that has failed and will not be resumed.
@@ -58,4 +61,8 @@ pub trait Blobs: Display + Send + Sync {
 
     /// Deletes blobs. One that does not exist is no error.
     fn delete(&self, names: &[String]) -> Result<(), Error>;
+}
+
+fn join(folder: &str, name: &str) -> String {
+    if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }
 }
