@@ -21,6 +21,7 @@ mod error;
 mod export;
 mod mark;
 mod names;
+pub mod options;
 mod piece;
 mod point;
 pub mod proof;

@@ -58,7 +58,10 @@ fn holds_member(dir: &Path) -> io::Result<bool> {
     }
     names.sort();
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
-    for name in names.iter().filter(|name| !matches!(name.as_str(), "member" | "proxy")) {
+    for name in names
+        .iter()
+        .filter(|name| !matches!(name.as_str(), "member" | "proxy" | settings::DEFAULT_SNAPSHOT_DIR))
+    {
         let data_dir = dir.display().to_string();
         log!(
             Level::Warn,

@@ -34,6 +34,7 @@ fn validate_and_build(mut settings: Settings) {
         return;
     }
     settings.data_dir = "default.etcd".to_owned();
+    let _ = settings.backups();
     let _ = edge_config::client(&settings);
     let _ = edge_config::peer(&settings);
     for data in [MemberData::Absent, MemberData::Present] {

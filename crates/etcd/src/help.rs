@@ -38,9 +38,12 @@ pub fn flags() -> String {
             let is_gates = matches!(slot, Slot::Gates(_));
             let default = match (flag.name, slot.show()) {
                 ("data-dir", _) => "${name}.etcd".to_owned(),
+                ("snapshot-dir", _) => format!("${{data-dir}}/{}", settings::DEFAULT_SNAPSHOT_DIR),
                 (_, default) => default,
             };
-            let _ = writeln!(out, "  --{} '{default}'\n    {}", flag.name, flag.help);
+            // The tools share the help of backups, and theirs has no full stop.
+            let stop = if section == Section::Backups { "." } else { "" };
+            let _ = writeln!(out, "  --{} '{default}'\n    {}{stop}", flag.name, flag.help);
             if is_gates {
                 list_gates(&mut out);
             }

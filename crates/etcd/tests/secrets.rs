@@ -69,3 +69,24 @@ fn passwords_in_flags_and_variables() {
         [("ETCD_DISCOVERY_PASSWORD", SECRET), ("ETCD_DISCOVERY_USER", &user), ("ETCD_ROOT_PASSWORD", SECRET)];
     assert_hidden(&[], &variables, "", "ETCD_ROOT_PASSWORD");
 }
+
+#[test]
+fn secrets_of_backups() {
+    let (url, identity) = (format!("http://me:{SECRET}@127.0.0.1:1"), format!("AGE-SECRET-KEY-{SECRET}"));
+    assert_hidden(
+        &["--s3-secret-key", SECRET, "--s3-session-token", SECRET, "--s3-proxy", &url],
+        &[],
+        "",
+        "***@",
+    );
+    assert_hidden(&["--s3-endpoint", &url], &[], "", "without credentials");
+    let variables = [
+        ("ETCD_S3_ACCESS_KEY", SECRET),
+        ("ETCD_S3_SECRET_KEY", SECRET),
+        ("ETCD_S3_SESSION_TOKEN", SECRET),
+        ("ETCD_S3_ENDPOINT", &url),
+        ("ETCD_ARCHIVE_IDENTITY", &identity),
+        ("ETCD_BACKUP_URL", &url),
+    ];
+    assert_hidden(&[], &variables, "", "ETCD_BACKUP_URL=http://***@127.0.0.1:1");
+}

@@ -199,6 +199,8 @@ fn set(flag: &'static Flag, slot: Slot<'_>, value: &Value, path: &str) -> Result
             set_from_text(flag, slot, value.as_str().unwrap_or_default())?;
         }
         Slot::Duration(place) => *place = GoDuration(integer(value).ok_or_else(|| fail("time.Duration"))?),
+        // Go's etcd ignores these keys, so no type is an error.
+        Slot::Backup(values, option) => values.set(option, &backup_text(value)),
         Slot::List(place) => *place = list(value).ok_or_else(|| fail("[]string"))?,
         // Compat: sets are YAML lists, except `host-whitelist`, which is a comma-separated string.
         Slot::Set(place) if flag.name != "host-whitelist" => {
@@ -229,6 +231,16 @@ fn set_from_text(flag: &'static Flag, slot: Slot<'_>, text: &str) -> Result<(), 
 
 fn set_gates(gates: &mut FeatureGates, text: &str) -> Result<(), FileError> {
     gates.set(text).map_err(FileError::Invalid)
+}
+
+/// Returns a value as a flag would give it. A section is empty, because it belongs to some other program.
+fn backup_text(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Array(items) => items.iter().map(backup_text).collect::<Vec<_>>().join(","),
+        Value::Object(_) | Value::Null => String::new(),
+        _ => integer(value).map_or_else(|| value.to_string(), |number| number.to_string()),
+    }
 }
 
 fn text_of(value: &Value) -> Option<String> {

@@ -13,9 +13,7 @@ use crate::note::{Log, note};
 use crate::retired;
 use crate::settings::Settings;
 
-pub fn variable(flag: &str) -> String {
-    format!("ETCD_{}", flag.to_ascii_uppercase().replace('-', "_"))
-}
+pub use archive::options::variable;
 
 /// Reads the variables into `settings`, which the command line has filled already.
 ///

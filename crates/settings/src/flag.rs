@@ -51,6 +51,7 @@ pub enum Section {
     Clustering,
     Security,
     Auth,
+    Backups,
     Monitoring,
     Logging,
     Tracing,
@@ -61,11 +62,12 @@ pub enum Section {
 }
 
 impl Section {
-    pub const LISTED: [Section; 9] = [
+    pub const LISTED: [Section; 10] = [
         Section::Member,
         Section::Clustering,
         Section::Security,
         Section::Auth,
+        Section::Backups,
         Section::Monitoring,
         Section::Logging,
         Section::Tracing,
@@ -79,6 +81,7 @@ impl Section {
             Section::Clustering => "Clustering",
             Section::Security => "Security",
             Section::Auth => "Auth",
+            Section::Backups => "Backups",
             Section::Monitoring => "Profiling and Monitoring",
             Section::Logging => "Logging",
             Section::Tracing => "Distributed tracing",
@@ -128,11 +131,13 @@ pub enum Slot<'a> {
     /// Any number of the given words.
     Choices(&'a mut String, &'static [&'static str]),
     Gates(&'a mut FeatureGates),
+    /// An option of backups, which takes any text.
+    Backup(&'a mut archive::options::Values, &'static cobra::Flag),
 }
 
 impl Slot<'_> {
     pub fn is_bool(&self) -> bool {
-        matches!(self, Slot::Bool(_))
+        matches!(self, Slot::Bool(_)) || matches!(self, Slot::Backup(_, option) if option.is_bool())
     }
 
     /// Parses and stores a value from the command line or the environment. The error is Go's reason; the
@@ -179,6 +184,7 @@ impl Slot<'_> {
                 *place = text.to_owned();
             }
             Slot::Gates(place) => place.set(text)?,
+            Slot::Backup(values, option) => values.set(option, text),
         }
         Ok(())
     }
@@ -195,6 +201,7 @@ impl Slot<'_> {
             Slot::Urls(value) => url::texts(value).join(","),
             Slot::Origins(value) | Slot::List(value) | Slot::Set(value) => value.join(","),
             Slot::Gates(value) => value.text(),
+            Slot::Backup(values, option) => values.text(option).to_owned(),
         }
     }
 }

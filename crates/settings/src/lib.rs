@@ -3,9 +3,11 @@
 //!
 //! [`load`] uses the [`flag_table`] to read arguments, `ETCD_*` variables or a config file into [`Settings`], and
 //! rejects inconsistent values. [`listeners`], [`retention`] and [`auth_token`] interpret the values that etcd
-//! checks later in its start. The crate reads files, but writes none, prints nothing and never ends the process.
+//! checks later in its start, and [`Settings::backups`] those of snapshots and the archive.
+//! The crate reads files, but writes none, prints nothing and never ends the process.
 
 pub mod auth_token;
+mod backups;
 pub mod command_line;
 pub mod config_file;
 pub mod environment;
@@ -22,6 +24,7 @@ mod settings;
 pub mod validation;
 pub mod yaml;
 
+pub use backups::{Backups, DEFAULT_SNAPSHOT_DIR};
 pub use load::{Host, LoadError, load};
 pub use note::{Log, Note};
 pub use settings::{DEFAULT_CLIENT_URL, DEFAULT_NAME, DEFAULT_PEER_URL, Settings, TlsSettings};

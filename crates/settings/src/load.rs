@@ -55,6 +55,8 @@ pub fn load(
     if let Some(stray) = rest.into_iter().next() {
         return Err(LoadError::Stray(stray));
     }
+    // Only flags have been read so far. Go's etcd would not start with them either.
+    settings.backup_values.check().map_err(|bad| LoadError::CommandLine(Stop::BadFlag(bad.to_string())))?;
     if settings.version {
         return Err(LoadError::Version);
     }

@@ -111,6 +111,9 @@ pub struct Settings {
     pub bcrypt_cost: u64,
     pub auth_token_ttl: u64,
 
+    /// Unparsed, because a bad value must not stop the start. [`Settings::backups`] interprets them.
+    pub backup_values: archive::options::Values,
+
     pub enable_pprof: bool,
     pub metrics: String,
 
@@ -257,6 +260,7 @@ impl Default for Settings {
             auth_token: "simple".to_owned(),
             bcrypt_cost: 10,
             auth_token_ttl: 300,
+            backup_values: archive::options::Values::default(),
             enable_pprof: false,
             metrics: "basic".to_owned(),
             logger: "zap".to_owned(),

@@ -1,5 +1,6 @@
 //! All server flags, in the order of `--help`. Each row declares whether its flag takes effect or is inert.
 
+mod backups;
 mod clustering;
 mod member;
 mod operation;
@@ -7,7 +8,8 @@ mod security;
 
 use crate::flag::Flag;
 
-const TABLES: [&[Flag]; 4] = [member::FLAGS, clustering::FLAGS, security::FLAGS, operation::FLAGS];
+const TABLES: [&[Flag]; 5] =
+    [member::FLAGS, clustering::FLAGS, security::FLAGS, backups::FLAGS, operation::FLAGS];
 
 pub fn all() -> impl Iterator<Item = &'static Flag> {
     TABLES.into_iter().flatten()
@@ -62,6 +64,7 @@ mod tests {
             Slot::Urls(place) => std::ptr::from_mut(place) as usize,
             Slot::Origins(place) | Slot::List(place) | Slot::Set(place) => std::ptr::from_mut(place) as usize,
             Slot::Gates(place) => std::ptr::from_mut(place) as usize,
+            Slot::Backup(_, option) => std::ptr::from_ref(option) as usize,
         }
     }
 }
