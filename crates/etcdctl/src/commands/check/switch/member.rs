@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use settings::command_line::{BAD_SYNTAX, Stop, UNKNOWN_FLAG};
-use settings::{Host, LoadError, Settings, auth_token, retention};
+use settings::environment::variable;
+use settings::{Backups, Host, LoadError, Settings, auth_token, retention};
 
 use super::cluster::Cluster;
 use super::launch::{Launch, file_name};
@@ -29,6 +30,7 @@ impl Member {
             .require(Check::Settings, retention.map_err(|why| format!("--auto-compaction-retention: {why}")));
         report.require(Check::Settings, member.check_auth_token());
         member.report_ignored_names(report);
+        member.report_backups(report);
         Some(member)
     }
 
@@ -62,6 +64,34 @@ impl Member {
         });
         let auth_token = options.collect::<Result<Vec<String>, String>>()?.join(",");
         auth_token::read(&Settings { auth_token, ..Settings::default() }).map(drop)
+    }
+
+    /// Warns of backup settings. etcd ignores them, so they may be meant for somebody's own script.
+    fn report_backups(&self, report: &mut Report) {
+        let is_variable =
+            |name: &str| self.settings.config_file.is_empty() && self.launch.variables.contains_key(name);
+        let shown =
+            |name: &str| Some(variable(name)).filter(|it| is_variable(it)).unwrap_or_else(|| name.to_owned());
+        let names: Vec<String> = self.settings.backup_values.names().map(shown).collect();
+        if names.is_empty() {
+            return;
+        }
+        let Backups { place, snapshots, archive, problems, .. } = self.settings.backups();
+        let mut effects = Vec::new();
+        effects.extend(snapshots.as_ref().map(|it| format!("save snapshots in {}", it.dir.display())));
+        effects.extend(
+            place
+                .filter(|_| snapshots.is_some() || archive.is_some())
+                .map(|it| format!("write backups to {it}")),
+        );
+        let effect =
+            if effects.is_empty() { "make no backups with them".to_owned() } else { effects.join(" and ") };
+        let text = format!(
+            "Kelson reads the backup settings {}, and will {effect}: rename them if they are meant for a script of yours",
+            names.join(", ")
+        );
+        report.warn(Check::Settings, text);
+        problems.iter().for_each(|problem| report.warn(Check::Settings, problem));
     }
 
     fn report_ignored_names(&self, report: &mut Report) {
@@ -176,11 +206,32 @@ mod tests {
     }
 
     #[test]
+    fn backup_variables_cause_a_warning_but_no_failure() {
+        let (mut launch, mut report) = (Launch::default(), Report::default());
+        for (name, value) in
+            [("S3_BUCKET", "prod"), ("S3_SECRET_KEY", "hunter2"), ("SNAPSHOT_RETENTION", "7d")]
+        {
+            launch.variables.insert(format!("ETCD_{name}"), value.into());
+        }
+        Member::load(launch, &mut report);
+        let text = report.to_text().split_whitespace().collect::<Vec<_>>().join(" ");
+        for part in [
+            "ETCD_S3_BUCKET, ETCD_S3_SECRET_KEY",
+            "write backups to s3://prod",
+            "scheduled snapshots are off",
+        ] {
+            assert!(text.contains(part), "{text}");
+        }
+        assert!(report.is_ready() && !text.contains("hunter2"), "{text}");
+    }
+
+    #[test]
     fn mistakes_show_no_secrets() {
         for arguments in [
             &["--discovery-password hunter2"][..],
             &["---discovery-password=hunter2"],
             &["--discovery-password=a", "hunter2"],
+            &["--s3-proxy=ftp://root:hunter2@a:1"],
             &["--discovery-pasword", "hunter2"],
             &["--advertise-client-urls=ftp://root:hunter2@a:1"],
             &["--auth-token=jwt,sign-method=RS256,priv-key=-----BEGIN KEY-----\nhunter2"],
