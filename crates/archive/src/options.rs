@@ -17,7 +17,7 @@ use cobra::flags::Default as FlagDefault;
 use cobra::{Flag, Flags};
 use golang::number::parse_bool;
 
-use crate::snapshots::Schedule;
+use crate::snapshots::{Schedule, Series};
 use crate::{Archive, Keys};
 
 pub use units::{parse_duration, parse_size};
@@ -168,7 +168,7 @@ pub struct SnapshotOptions {
     /// Zero keeps all snapshots.
     pub retention: usize,
     pub dir: PathBuf,
-    pub name: String,
+    pub name: Series,
     pub compress: bool,
 }
 
@@ -285,7 +285,7 @@ impl Values {
         ["off", "false"].iter().any(|word| self.text(option).eq_ignore_ascii_case(word))
     }
 
-    fn parsed<T: FromStr<Err: ToString>>(&self, option: &Flag) -> Result<T, BadOption> {
+    pub fn parsed<T: FromStr<Err: ToString>>(&self, option: &Flag) -> Result<T, BadOption> {
         self.text(option).parse().map_err(|why| BadOption::new(option, why))
     }
 
@@ -337,16 +337,6 @@ impl Values {
         keys.map_err(|why| BadOption::new(&ARCHIVE_RECIPIENT, why))
     }
 
-    pub fn snapshot_name(&self) -> Result<&str, BadOption> {
-        let name = self.text(&SNAPSHOT_NAME);
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-        if name.len() > 100 || name.starts_with('.') || !name.chars().all(is_allowed) {
-            let why = "expected up to 100 letters, digits, hyphens, underscores and dots, and no dot first";
-            return Err(BadOption::new(&SNAPSHOT_NAME, why));
-        }
-        Ok(name)
-    }
-
     /// Returns the options of scheduled snapshots, or `None` if the schedule is `off`.
     pub fn snapshots(&self, default_dir: PathBuf) -> Result<Option<SnapshotOptions>, BadOption> {
         if self.is_off(&SNAPSHOT_SCHEDULE_CRON) {
@@ -362,7 +352,7 @@ impl Values {
             schedule: self.parsed(&SNAPSHOT_SCHEDULE_CRON)?,
             retention: self.count(&SNAPSHOT_RETENTION)?,
             dir: self.optional(&SNAPSHOT_DIR)?.unwrap_or(default_dir),
-            name: self.snapshot_name()?.to_owned(),
+            name: self.parsed(&SNAPSHOT_NAME)?,
             compress: self.switch(&SNAPSHOT_COMPRESS)?,
         }))
     }

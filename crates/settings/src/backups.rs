@@ -128,7 +128,7 @@ mod tests {
         let backups = load(&["--data-dir=/var/lib/etcd", "--s3", "--s3-bucket", "b"], "").expect("valid");
         let snapshots = backups.snapshots.expect("on");
         assert_eq!(
-            (snapshots.retention, snapshots.name.as_str(), snapshots.compress),
+            (snapshots.retention, &*snapshots.name.to_string(), snapshots.compress),
             (5, "etcd-snapshot", false)
         );
         assert_eq!(snapshots.dir, Path::new("/var/lib/etcd/snapshots"));
