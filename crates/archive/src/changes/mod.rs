@@ -4,6 +4,8 @@
 //! nightly proof replays the log anyway, and feeds a [`Builder`]. A table holds no values: a [`Row`] points into its entry.
 
 mod builder;
+mod lookup;
+mod select;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -19,6 +21,8 @@ use proto::etcdserverpb::request_op::Request as Op;
 use raft::{Entry, Index};
 
 pub use builder::Builder;
+pub use lookup::{EraRows, Lookup};
+pub use select::{Version, Versions, select};
 
 use crate::names::{Name, fields, parse_index, parse_time, time_text};
 
@@ -91,7 +95,7 @@ pub enum Action {
     Delete,
     /// A put with `ignore_value`: the value is that of the row before.
     Keep,
-    /// The value is that of the entry's put at `position`, as [`value_at`] finds it.
+    /// The value is that of the entry's put at `position`, counted over all its branches.
     Put {
         position: u32,
         is_creation: bool,
@@ -100,7 +104,7 @@ pub enum Action {
 
 impl Row {
     /// Returns the rows of changes that `entry` made, with their keys.
-    pub fn all_of<'a>(
+    fn all_of<'a>(
         entry: &Entry,
         time: Timestamp,
         changes: impl IntoIterator<Item = &'a Change>,
@@ -124,7 +128,7 @@ impl Row {
 }
 
 /// Returns the value of an [`Action::Put`], or `None` if the entry has no put of `key` at that position.
-pub fn value_at(entry: &Entry, position: u32, key: &[u8]) -> Option<Bytes> {
+fn value_at(entry: &Entry, position: u32, key: &[u8]) -> Option<Bytes> {
     let put = puts(entry).into_iter().nth(position as usize).filter(|put| put.key == key)?;
     // A slice would keep the entry's whole piece in memory.
     Some(Bytes::copy_from_slice(&put.value))

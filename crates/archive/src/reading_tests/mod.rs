@@ -1,5 +1,6 @@
 //! Tests of restoring, proving and retention, on a timeline that [`Cluster`] writes into a directory.
 
+mod looking_up;
 mod proving;
 mod restoring;
 mod retaining;
