@@ -76,6 +76,7 @@ const RANKS: [(&str, u32); 33] = [
     ("archive", 5),
     ("settings", 6),
     ("backup", 6),
+    ("undelete", 6),
     ("etcd", 7),
     ("etcdctl", 7),
     ("etcdutl", 7),

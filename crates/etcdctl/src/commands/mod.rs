@@ -4,6 +4,7 @@ use cobra::{Command, Errors, Exit, Flag, HelpText, RootFlags, Style};
 use golang::number;
 
 mod alarm;
+mod archive;
 mod auth;
 mod check;
 mod compaction;
@@ -92,6 +93,7 @@ pub static ROOT: Command = Command {
         &completion::COMPLETION,
         &downgrade::DOWNGRADE,
         &ui::UI,
+        &archive::ARCHIVE,
         &options::OPTIONS,
         &help::HELP,
     ],
