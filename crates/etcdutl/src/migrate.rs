@@ -21,7 +21,7 @@ const CALLER: &str = "migrate.rs";
 
 /// The oldest and the newest supported storage version.
 pub const OLDEST: Version = Version::new(3, 5);
-const NEWEST: Version = Version::new(3, 7);
+pub const NEWEST: Version = Version::new(3, 7);
 /// The first version that is recorded in the database file.
 const FIRST_NAMED: Version = Version::new(3, 6);
 

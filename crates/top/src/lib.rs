@@ -20,6 +20,7 @@ pub use options::{Options, flags};
 pub use reading::{Origin, Reading};
 pub use screen::show;
 pub use table::{Row, Sort, Table};
+pub use figures::size;
 pub use text::{escape, escape_message};
 pub use view::{By, Scope, View};
 

@@ -2,16 +2,19 @@
 //! result.
 
 use std::ffi::OsString;
+use std::fmt::Display;
+use std::io::{self, IsTerminal, Write};
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-use cobra::{Command, Errors, Exit, Flag, Flags, HelpText, RootFlags, Style};
+use cobra::{Command, Errors, Exit, Flag, Flags, HelpText, Outcome, RootFlags, Style};
 use golang::system_error;
 
 use crate::open::LockWait;
 use crate::output::Format;
 
+mod archive;
 mod completion;
 mod defrag;
 mod hashkv;
@@ -54,6 +57,7 @@ pub static ROOT: Command = Command {
         &verify::VERIFY,
         &recover::RECOVER,
         &top::TOP,
+        &archive::ARCHIVE,
         &help::HELP,
     ],
     ..Command::EMPTY
@@ -67,6 +71,22 @@ fn format(flags: &Flags) -> Result<Format, Exit> {
 fn print_hints(flags: &Flags, hints: impl IntoIterator<Item = String>) {
     if matches!(format(flags), Ok(Format::Simple | Format::Table)) {
         hints.into_iter().for_each(cobra::hint::print);
+    }
+}
+
+/// Asks on the terminal. `unshown` is the report, if it is not on stdout.
+fn confirm(unshown: Option<impl Display>) -> Outcome {
+    if !io::stdin().is_terminal() {
+        let hint = "read the report with --dry-run, and then pass --yes".to_owned();
+        return Err(Exit::error("nothing was changed: there is no terminal to ask on").with_hint(Some(hint)));
+    }
+    let report = unshown.map(|report| format!("{report}\n")).unwrap_or_default();
+    let mut answer = String::new();
+    let asked =
+        write!(io::stderr(), "{report}  Continue? [y/N] ").and_then(|()| io::stdin().read_line(&mut answer));
+    match asked.map(|_| answer.trim().to_lowercase()).as_deref() {
+        Ok("y" | "yes") => Ok(()),
+        _ => Err(Exit::error("nothing was changed")),
     }
 }
 

@@ -1,7 +1,6 @@
 //! `recover`: salvages the damaged data directory of a stopped member.
 
 use std::cell::RefCell;
-use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
 
 use cobra::{Args, Command, Exit, Flag, Flags, Invocation, Outcome, exit, print};
@@ -9,7 +8,7 @@ use disk::Disk;
 use golang::json::Json;
 use salvage::{Diagnosis, Options, Others, Paths, Report};
 
-use super::{format, must_exist, path};
+use super::{confirm, format, must_exist, path};
 use crate::hints;
 use crate::output::Format;
 use crate::owner::OwnedDisk;
@@ -148,20 +147,4 @@ fn with_progress<T>(work: impl FnOnce(&salvage::Progress<'_>) -> T) -> T {
         Some((known, progress)) if *known == task => progress.set(done_bytes),
         other => *other = Some((task, Progress::of(task, total_bytes))),
     })
-}
-
-/// Asks on the terminal. `unshown` is the report, if it is not on stdout.
-fn confirm(unshown: Option<&Report>) -> Outcome {
-    if !io::stdin().is_terminal() {
-        let hint = "read the report with --dry-run, and then pass --yes".to_owned();
-        return Err(Exit::error("nothing was changed: there is no terminal to ask on").with_hint(Some(hint)));
-    }
-    let report = unshown.map(|report| format!("{report}\n")).unwrap_or_default();
-    let mut answer = String::new();
-    let asked =
-        write!(io::stderr(), "{report}  Continue? [y/N] ").and_then(|()| io::stdin().read_line(&mut answer));
-    match asked.map(|_| answer.trim().to_lowercase()).as_deref() {
-        Ok("y" | "yes") => Ok(()),
-        _ => Err(Exit::error("nothing was changed")),
-    }
 }

@@ -25,7 +25,7 @@ pub fn without_yaml(output: &str) -> String {
 /// Removes the commands that only Kelson has from the tools' help, and from their suggestions.
 pub fn without_own_commands(output: &str) -> String {
     let is_own = |line: &str| {
-        ["recover", "top", "ui", "verify"]
+        ["archive", "recover", "top", "ui", "verify"]
             .iter()
             .any(|name| line.starts_with(&format!("  {name}  ")) || line == format!("\t{name}\n"))
     };
