@@ -4,6 +4,7 @@
 //! The crate `cobra` parses the command line. `commands` reads flags and prints results. The operations are
 //! in [`status`], [`verify`], [`hashkv`], [`usage`], [`defrag`], [`migrate`] and [`restore`].
 
+mod archived_state;
 pub mod commands;
 pub mod defrag;
 pub mod hashkv;

@@ -43,6 +43,8 @@ pub(crate) struct Sources<'a> {
     pub enabled_revision: Option<u64>,
     /// The backup, if one was given and may be needed.
     pub backup: Option<&'a Path>,
+    /// The archive's newest state.
+    pub archived: Option<Image>,
     pub progress: &'a Progress<'a>,
 }
 
@@ -128,6 +130,7 @@ impl Sources<'_> {
             report.notes.push(format!("the backup is at revision {}", count(image.revision().get())));
             candidates.push(other(image));
         }
+        candidates.extend(self.archived.clone().map(other));
         Ok(candidates)
     }
 

@@ -8,6 +8,7 @@
 //! 3. Otherwise `patch` and `reproduce` fill the gaps of a damaged image, from copies and from the log.
 //! 4. `losses` names the keys that the remaining gaps concern, and withholds their outdated values.
 //! 5. `accounts` rejects a state that would turn authentication off.
+//! 6. With an [`Archive`], steps 2 to 5 run again if it can add anything, with its newest state as a further image.
 //!
 //! [`Plan::carry_out`] then writes new files (`result`, `export`) and puts them in place (`install`).
 //!
@@ -16,6 +17,7 @@
 //! The crate is a core: it reaches files only through the traits of `disk`.
 
 mod accounts;
+mod archived;
 mod choice;
 mod correct;
 mod database;
@@ -37,9 +39,10 @@ mod result;
 #[cfg(test)]
 mod tests;
 
+pub use archived::{Archive, Archived, Clues};
 pub use correct::correct;
 pub use error::Error;
 pub use files::Paths;
 pub use install::{finish_interrupted, is_interrupted};
-pub use plan::{Diagnosis, Options, Others, Plan, Progress, plan};
+pub use plan::{Diagnosis, Options, Others, Plan, Progress, plan, plan_with};
 pub use report::{Fate, Report};

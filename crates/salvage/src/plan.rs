@@ -12,6 +12,7 @@ use mvcc::Revision;
 use raft::{Index, Term};
 use storage::Bucket;
 
+use crate::archived::{self, Archive};
 use crate::choice::Sources;
 use crate::database::{Database, Root, STORAGE_VERSION_MAX, Tree, storage_version};
 use crate::error::{Error, Result};
@@ -73,6 +74,16 @@ pub enum Diagnosis {
 
 /// Reads all files of a stopped member.
 pub fn plan(disk: &Arc<dyn Disk>, options: &Options, progress: &Progress<'_>) -> Result<Diagnosis> {
+    plan_with(disk, options, None, progress)
+}
+
+/// Works like [`plan`], and takes what the files have lost from `archive`.
+pub fn plan_with(
+    disk: &Arc<dyn Disk>,
+    options: &Options,
+    archive: Option<&dyn Archive>,
+    progress: &Progress<'_>,
+) -> Result<Diagnosis> {
     let paths = &options.paths;
     let mut locks = lock_log(&**disk, paths)?;
     let database = match files::exists(&**disk, &paths.database())? {
@@ -111,10 +122,12 @@ pub fn plan(disk: &Arc<dyn Disk>, options: &Options, progress: &Progress<'_>) ->
         reached,
         enabled_revision,
         backup,
+        archived: None,
         progress,
     };
-    let (mut image, mut losses) = sources.best_state(&mut report)?;
-    drop(sources);
+    let commit = seal.map(|seal| (Index(seal.position.applied_index), seal.position.revision));
+    let archive = archive.filter(|_| may_need_backup);
+    let (mut image, mut losses) = archived::best_state(sources, archive, commit, end, &mut report)?;
     if let Some(database) = database.as_ref().filter(|_| report.findings.is_empty()) {
         progress("checking the database file", 0, 0);
         report.findings.extend(structural_fault(database, paths));
@@ -129,7 +142,8 @@ pub fn plan(disk: &Arc<dyn Disk>, options: &Options, progress: &Progress<'_>) ->
     let identity = Identity::settle(options, &log, &mut image, &mut report.notes)?;
     report.new_revision = raised_revision(&image, &log, known_revision, end)?;
     report.kept_in = install::vacant_name(&**disk, paths)?;
-    let (index, term) = (end.max(image.applied().index).plus(BUMP), log.term.max(applied.term).next().next());
+    let index = end.max(image.applied().index).plus(BUMP);
+    let term = log.term.max(applied.term).max(image.applied().term).next().next();
     let (disk, paths) = (disk.clone(), paths.clone());
     let plan = Plan { report, disk, paths, image, live, losses, identity, index, term, _locks: locks };
     Ok(Diagnosis::Damaged(Box::new(plan)))

@@ -9,6 +9,7 @@ use golang::json::Json;
 use salvage::{Diagnosis, Options, Others, Paths, Report};
 
 use super::{confirm, format, must_exist, path};
+use crate::archived_state::ArchivedState;
 use crate::hints;
 use crate::output::Format;
 use crate::owner::OwnedDisk;
@@ -34,6 +35,7 @@ pub static RECOVER: Command = Command {
             "The member's name; needed only if the WAL is lost and there are several members",
         ),
     ],
+    persistent_flags: archive::options::FLAGS,
     args: Args::Exactly(0),
     needs_full_name: true,
     run: Some(run),
@@ -70,7 +72,16 @@ fn run(invocation: Invocation) -> Outcome {
         return conclude("finished", text, None);
     }
     require_wal_dir(&options.paths, !flags.bytes("wal-dir").is_empty())?;
-    let plan = match with_progress(|progress| salvage::plan(&disk, &options, progress)).map_err(failed)? {
+    // Holds the restored file until the command ends.
+    let archive = ArchivedState::named_by(flags, &options.paths.data_dir)?;
+    let diagnosis = with_progress(|progress| {
+        let archive = archive.as_ref().map(|archive| archive as &dyn salvage::Archive);
+        salvage::plan_with(&disk, &options, archive, progress)
+    });
+    if let Some(archive) = archive.as_ref().filter(|_| diagnosis.is_err()) {
+        archive.print_notes();
+    }
+    let plan = match diagnosis.map_err(failed)? {
         Diagnosis::Damaged(plan) => plan,
         Diagnosis::Intact(report) => {
             let dir = path(flags.bytes("data-dir"));
