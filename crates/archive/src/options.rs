@@ -337,21 +337,25 @@ impl Values {
         keys.map_err(|why| BadOption::new(&ARCHIVE_RECIPIENT, why))
     }
 
-    /// Returns the options of scheduled snapshots, or `None` if the schedule is `off`.
-    pub fn snapshots(&self, default_dir: PathBuf) -> Result<Option<SnapshotOptions>, BadOption> {
-        if self.is_off(&SNAPSHOT_SCHEDULE_CRON) {
-            return Ok(None);
-        }
+    pub fn snapshot_dir(&self) -> Result<Option<PathBuf>, BadOption> {
         if self.text(&SNAPSHOT_DIR).contains("://") {
             return Err(BadOption::new(
                 &SNAPSHOT_DIR,
                 "expected a directory; a bucket goes into --s3-bucket",
             ));
         }
+        self.optional(&SNAPSHOT_DIR)
+    }
+
+    /// Returns the options of scheduled snapshots, or `None` if the schedule is `off`.
+    pub fn snapshots(&self, default_dir: PathBuf) -> Result<Option<SnapshotOptions>, BadOption> {
+        if self.is_off(&SNAPSHOT_SCHEDULE_CRON) {
+            return Ok(None);
+        }
         Ok(Some(SnapshotOptions {
             schedule: self.parsed(&SNAPSHOT_SCHEDULE_CRON)?,
             retention: self.count(&SNAPSHOT_RETENTION)?,
-            dir: self.optional(&SNAPSHOT_DIR)?.unwrap_or(default_dir),
+            dir: self.snapshot_dir()?.unwrap_or(default_dir),
             name: self.parsed(&SNAPSHOT_NAME)?,
             compress: self.switch(&SNAPSHOT_COMPRESS)?,
         }))

@@ -18,7 +18,7 @@ mod ui;
 mod unfinished;
 mod usage;
 
-use cobra::{Exit, Outcome};
+use cobra::Exit;
 
 /// Runs a command line and returns the exit code. `args` excludes the program's name.
 pub fn run(args: Vec<Vec<u8>>) -> u8 {
@@ -26,7 +26,7 @@ pub fn run(args: Vec<Vec<u8>>) -> u8 {
 }
 
 /// Runs a command to completion on a new runtime.
-fn wait(command: impl Future<Output = Outcome>) -> Outcome {
+fn wait<T>(command: impl Future<Output = Result<T, Exit>>) -> Result<T, Exit> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Exit::error)?;
     let outcome = runtime.block_on(command);
     // Do not wait for threads that are still blocked reading stdin.

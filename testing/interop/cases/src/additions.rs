@@ -16,6 +16,19 @@ pub fn without_check_switch(help: &str) -> String {
     help.split_inclusive('\n').filter(|line| !line.starts_with("  switch  ")).collect()
 }
 
+/// Removes `ls`, `prune` and the flags of stored snapshots from the help of `etcdctl snapshot` and of its `save`.
+pub fn without_stored_snapshots(help: &str) -> String {
+    let is_added = |line: &str| {
+        ["  ls  ", "  prune  ", "      --s3", "      --archive-", "      --snapshot-"]
+            .iter()
+            .any(|it| line.starts_with(it))
+    };
+    // The longest flag sets the width of the column.
+    let narrowed =
+        |line| if str::ends_with(line, " help for save\n") { "  -h, --help   help for save\n" } else { line };
+    help.split_inclusive('\n').filter(|line| !is_added(line)).map(narrowed).collect()
+}
+
 /// Removes the format `yaml` and its flag `--show-secrets` from help, usage and completions.
 pub fn without_yaml(output: &str) -> String {
     let lines = output.split_inclusive('\n').filter(|line| !line.trim_start().starts_with("--show-secrets"));

@@ -124,6 +124,9 @@ impl Runner {
         let names_tool = |output: &&mut String| output.contains("etcdctl") || output.contains("etcdutl");
         for output in [&mut stdout, &mut stderr].into_iter().filter(names_tool) {
             *output = additions::without_own_commands(output);
+            if output.contains("  etcdctl snapshot [command]") || output.contains(" help for save\n") {
+                *output = additions::without_stored_snapshots(output);
+            }
         }
         if raw.code != 0 {
             stderr = additions::without_hints(&stderr);

@@ -1,4 +1,10 @@
-//! `snapshot save`: writes one member's database to a file or to stdout.
+//! `snapshot save FILE`: writes one member's database to a file or to stdout. The modules below keep snapshots in a
+//! bucket or a directory, as members do.
+
+mod ls;
+mod places;
+mod prune;
+mod store;
 
 use std::ffi::OsStr;
 use std::io::{self, IsTerminal};
@@ -8,8 +14,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use archive::options;
 use client::Client;
-use cobra::{Command, Exit, Invocation, Outcome, exit, print};
+use cobra::{Command, Exit, Flag, Invocation, Outcome, exit, print};
 use golang::system_error;
 use golang::{duration, number};
 use tokio::fs::File;
@@ -19,6 +26,7 @@ use super::group;
 use crate::connection::Session;
 use crate::log;
 use crate::wait;
+use places::Places;
 
 /// File names that stand for stdout.
 const STDOUT: [&[u8]; 2] = [b"-", b"/dev/stdout"];
@@ -47,7 +55,7 @@ pub static SNAPSHOT: Command = Command {
     short: "Manages etcd node snapshots",
     example: EXAMPLE,
     group: Some(group::MAINTENANCE),
-    subcommands: &[&SAVE],
+    subcommands: &[&ls::LS, &prune::PRUNE, &SAVE],
     moved: &[
         ("restore", "etcdutl snapshot restore FILE --data-dir DIR"),
         ("status", "etcdutl snapshot status FILE"),
@@ -60,15 +68,40 @@ static SAVE: Command = Command {
     usage: "save <filename>",
     short: "Stores an etcd node backend snapshot to a given file",
     example: EXAMPLE,
-    run: Some(|invocation| wait(save(invocation))),
+    flags: STORING,
+    persistent_flags: options::FLAGS,
+    run: Some(save),
     ..Command::EMPTY
 };
 
-async fn save(mut invocation: Invocation) -> Outcome {
-    let [path] = &invocation.args[..] else {
-        return Err(Exit::bad_args("snapshot save expects one argument <filename>"));
-    };
-    let path = path.clone();
+/// With [`options::FLAGS`], the flags of `save` without a file name.
+const STORING: &[Flag] = &[options::SNAPSHOT_DIR, places::NAME, options::SNAPSHOT_COMPRESS];
+
+fn save(invocation: Invocation) -> Outcome {
+    let flags = &invocation.flags;
+    let expects_name = || Exit::bad_args("snapshot save expects one argument <filename>");
+    match &invocation.args[..] {
+        [] => {
+            let places = Places::named(flags)?.ok_or_else(expects_name)?;
+            store::run(invocation, &places)
+        }
+        // Variables are not read here, because `kubectl exec` inherits those of the member.
+        [path] => {
+            let is_set =
+                |flag: &&Flag| flags.changed(flag.name) && (!flag.is_bool() || flags.bool(flag.name));
+            if let Some(flag) = STORING.iter().chain(options::FLAGS).find(is_set) {
+                let text =
+                    format!("--{} does not apply to a named file: leave out one of the two", flag.name);
+                return Err(Exit::bad_args(text));
+            }
+            let path = path.clone();
+            wait(save_as(invocation, path))
+        }
+        _ => Err(expects_name()),
+    }
+}
+
+async fn save_as(mut invocation: Invocation, path: Vec<u8>) -> Outcome {
     let stdout = STDOUT.contains(&&path[..]).then(take_stdout).transpose()?;
     let session = Session::new(&mut invocation, &[]).await?;
     let version = match stdout {
@@ -120,10 +153,10 @@ async fn save_to_file(session: &Session, name: &[u8]) -> Result<String, Exit> {
 }
 
 /// Applies `--command-timeout` only if it was given, because a large database takes longer than the default.
-async fn with_timeout(
+async fn with_timeout<T>(
     session: &Session,
-    work: impl Future<Output = Result<String, String>>,
-) -> Result<String, Exit> {
+    work: impl Future<Output = Result<T, String>>,
+) -> Result<T, Exit> {
     let outcome = tokio::select! {
         outcome = work => outcome,
         () = tokio::time::sleep_until(session.deadline()), if session.timeout_given => {
