@@ -16,11 +16,11 @@ mod table;
 mod text;
 mod view;
 
+pub use figures::size;
 pub use options::{Options, flags};
 pub use reading::{Origin, Reading};
 pub use screen::show;
 pub use table::{Row, Sort, Table};
-pub use figures::size;
 pub use text::{escape, escape_message};
 pub use view::{By, Scope, View};
 

@@ -2,6 +2,7 @@
 
 mod export;
 mod ls;
+mod objects;
 mod prune;
 mod source;
 mod verify;
@@ -22,9 +23,16 @@ use crate::progress::Progress;
 pub static ARCHIVE: Command = Command {
     name: "archive",
     usage: "archive <subcommand>",
-    short: "Lists, exports and verifies the backups in a bucket or directory",
+    short: "Lists, exports and verifies backups, and brings back single objects",
     persistent_flags: options::FLAGS,
-    subcommands: &[&ls::LS, &export::EXPORT, &verify::VERIFY, &prune::PRUNE],
+    subcommands: &[
+        &ls::LS,
+        &export::EXPORT,
+        &verify::VERIFY,
+        &prune::PRUNE,
+        &objects::GET,
+        &objects::HISTORY,
+    ],
     needs_full_name: true,
     ..Command::EMPTY
 };
