@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 
-use age::{DecryptError, Decryptor, Encryptor, IdentityFile, x25519};
+use age::{DecryptError, Decryptor, Encryptor, IdentityFile};
 
 use crate::error::Error;
 
@@ -40,7 +40,8 @@ impl Encoding {
 /// The recipients for whom files are encrypted, and the file with the identities that decrypt them.
 #[derive(Clone, Debug, Default)]
 pub struct Keys {
-    recipients: Vec<x25519::Recipient>,
+    /// Public keys that [`encryptor`] accepts.
+    recipients: Vec<String>,
     /// Read at each use, so that it may be replaced while a member runs.
     identity_file: Option<PathBuf>,
 }
@@ -49,9 +50,10 @@ impl Keys {
     /// Takes `recipients` separated by commas. The error does not repeat a malformed one, which may be a secret key.
     pub fn new(recipients: &str, identity_file: Option<PathBuf>) -> Result<Keys, &'static str> {
         let recipients = recipients.split(',').map(str::trim).filter(|text| !text.is_empty());
-        let recipients = recipients.map(str::parse).collect::<Result<_, _>>();
-        let recipients =
-            recipients.map_err(|_| "expected a public key age1…, as `age-keygen -y FILE` prints it")?;
+        let recipients: Vec<String> = recipients.map(str::to_owned).collect();
+        if !recipients.is_empty() {
+            encryptor(&recipients)?;
+        }
         Ok(Keys { recipients, identity_file })
     }
 
@@ -87,9 +89,7 @@ impl Keys {
         if !encoding.is_encrypted {
             return compress(output);
         }
-        let recipients = self.recipients.iter().map(|recipient| recipient as &dyn age::Recipient);
-        let mut writer =
-            Encryptor::with_recipients(recipients).map_err(io::Error::other)?.wrap_output(output)?;
+        let mut writer = encryptor(&self.recipients).map_err(io::Error::other)?.wrap_output(output)?;
         compress(&mut writer)?;
         writer.finish().map(drop)
     }
@@ -113,6 +113,21 @@ impl Keys {
             reader = Box::new(zstd::Decoder::new(reader).map_err(|error| Error::of_reader(name, error))?);
         }
         Ok(reader)
+    }
+}
+
+fn encryptor(recipients: &[String]) -> Result<Encryptor, &'static str> {
+    let recipients = recipients.iter().map(|text| recipient(text)).collect::<Option<Vec<_>>>();
+    let recipients = recipients.ok_or("expected a public key age1…, as `age-keygen -y FILE` prints it")?;
+    Encryptor::with_recipients(recipients.iter().map(Box::as_ref))
+        .map_err(|_| "post-quantum keys (age1pq1…) cannot be mixed with other keys")
+}
+
+#[expect(deprecated, reason = "the library prefers post-quantum keys, but most keys in use are X25519")]
+fn recipient(text: &str) -> Option<Box<dyn age::Recipient>> {
+    match text.parse::<age::pq::Recipient>() {
+        Ok(recipient) => Some(Box::new(recipient)),
+        Err(_) => Some(Box::new(text.parse::<age::x25519::Recipient>().ok()?)),
     }
 }
 
