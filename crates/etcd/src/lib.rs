@@ -5,6 +5,7 @@
 //! [`server::Member`] and serves it until a signal arrives.
 
 mod advice;
+mod backups;
 mod banner;
 mod certificates;
 mod commands;

@@ -27,7 +27,9 @@ use crate::member_config;
 use crate::signals::{self, ImmediateExit, ShutdownSignal, ShutdownSignals};
 use crate::unsynced_disk::UnsyncedDisk;
 use crate::url::texts;
-use crate::{advice, banner, certificates, data_dir_watch, default_host, discovery, notify, restart};
+use crate::{
+    advice, backups, banner, certificates, data_dir_watch, default_host, discovery, notify, restart,
+};
 
 /// The limit of the thread pool that reads large ranges. Its threads never exit, and the first is created at
 /// start-up. So a range request cannot crash the member when the system refuses new threads.
@@ -84,6 +86,8 @@ async fn run_member(mut settings: Settings, immediate_exit: ImmediateExit) -> En
     discovery::by_token(&mut settings, data).await.unwrap_or_else(|error| fail(&error));
     let settings = &settings;
     let config = member_config::build(settings, data).unwrap_or_else(|error| fail(&error));
+    let backup_settings = settings.backups();
+    let config = Config { archives_log: backup_settings.archive.is_some(), ..config };
     banner::log(settings, &config, data);
     banner::warn_of_large_requests(settings);
     banner::warn_of_profiles(settings);
@@ -96,6 +100,7 @@ async fn run_member(mut settings: Settings, immediate_exit: ImmediateExit) -> En
     }
     tokio::spawn(notify::while_repairing(server.clone()));
     export_build_metrics(settings, server.metrics());
+    let backups = backups::start(backup_settings, &server);
 
     let (stop, stopping) = watch::channel(false);
     if let Err(error) = peers.serve(server.clone()) {
@@ -162,6 +167,9 @@ async fn run_member(mut settings: Settings, immediate_exit: ImmediateExit) -> En
     };
     // Stopping the member answers all pending requests.
     let _ = tokio::task::spawn_blocking(move || member.stop()).await;
+    if let Some(backups) = backups {
+        let _ = tokio::task::spawn_blocking(move || backups.stop()).await;
+    }
     exit_on_listener_error(match served {
         Some(served) => served,
         None => clients.await,
