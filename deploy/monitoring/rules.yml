@@ -50,6 +50,44 @@ groups:
         annotations:
           summary: The data of {{ $labels.instance }} has not been checked for two scrub intervals.
 
+      - alert: KelsonArchiveBehind
+        expr: min by (job) (kelson_archive_lag_seconds{job=~".*etcd.*"}) > 300
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The archive of {{ $labels.job }} is {{ $value | humanizeDuration }} behind. Run etcdctl endpoint status for the cause.
+
+      - alert: KelsonArchiveGap
+        expr: time() - max by (job) (kelson_archive_last_gap_timestamp_seconds{job=~".*etcd.*"}) < 21600
+        labels:
+          severity: warning
+        annotations:
+          summary: The archive of {{ $labels.job }} has a new gap. etcdutl archive ls names it.
+
+      - alert: KelsonArchiveWithoutBase
+        expr: time() - max by (job) (kelson_archive_last_base_timestamp_seconds{job=~".*etcd.*"}) > 172800
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: The archive of {{ $labels.job }} has no base from the last two days. Run etcdctl endpoint status for the cause.
+
+      - alert: KelsonArchiveNotVerified
+        expr: time() - max by (job) (kelson_archive_last_verified_timestamp_seconds{job=~".*etcd.*"}) > 172800
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: The archive of {{ $labels.job }} has not been verified for two days. Run etcdctl endpoint status for the cause.
+
+      - alert: KelsonSnapshotFailed
+        expr: sum by (job, place) (increase(kelson_snapshot_failures_total{job=~".*etcd.*"}[1h])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Scheduled snapshots of {{ $labels.job }} have failed ({{ $labels.place }}). Run etcdctl endpoint status for the cause.
+
       - alert: EtcdMemberDown
         expr: up{job=~".*etcd.*"} == 0
         for: 3m

@@ -200,3 +200,65 @@ tests:
       - expr: *firing
         eval_time: 5m
         exp_samples: [{labels: '{alertname="EtcdFileLimitNear", job="etcd", instance="a"}', value: 1}]
+
+  - name: the archive is behind for one member, and then for all
+    interval: 1m
+    input_series:
+      - series: kelson_archive_lag_seconds{job="etcd", instance="a"}
+        values: 600+60x30
+      - series: kelson_archive_lag_seconds{job="etcd", instance="b"}
+        values: 5+0x10 65+60x20
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+      - expr: *firing
+        eval_time: 21m
+        exp_samples: [{labels: '{alertname="KelsonArchiveBehind", job="etcd"}', value: 1}]
+
+  - name: a gap in the archive
+    interval: 1m
+    input_series:
+      - series: kelson_archive_last_gap_timestamp_seconds{job="etcd", instance="a"}
+        values: -100000+0x5 300+0x10
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+      - expr: *firing
+        eval_time: 7m
+        exp_samples: [{labels: '{alertname="KelsonArchiveGap", job="etcd"}', value: 1}]
+
+  - name: an old base
+    interval: 1m
+    input_series:
+      - series: kelson_archive_last_base_timestamp_seconds{job="etcd", instance="a"}
+        values: -172500+0x80
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 60m
+      - expr: *firing
+        eval_time: 70m
+        exp_samples: [{labels: '{alertname="KelsonArchiveWithoutBase", job="etcd"}', value: 1}]
+
+  - name: an old verification
+    interval: 1m
+    input_series:
+      - series: kelson_archive_last_verified_timestamp_seconds{job="etcd", instance="a"}
+        values: -172500+0x80
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 60m
+      - expr: *firing
+        eval_time: 70m
+        exp_samples: [{labels: '{alertname="KelsonArchiveNotVerified", job="etcd"}', value: 1}]
+
+  - name: a failed snapshot
+    interval: 1m
+    input_series:
+      - series: kelson_snapshot_failures_total{job="etcd", instance="a", place="remote"}
+        values: 0+0x5 1+0x10
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+      - expr: *firing
+        eval_time: 7m
+        exp_samples: [{labels: '{alertname="KelsonSnapshotFailed", job="etcd", place="remote"}', value: 1}]

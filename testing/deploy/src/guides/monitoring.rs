@@ -13,6 +13,10 @@ use support::guide::Guide;
 const API: &str = "http://127.0.0.1:9090/api/v1";
 const DASHBOARD: &str = "deploy/monitoring/dashboard.json";
 
+/// Turns on the backups, without which a member lacks their metrics.
+const BACKUPS: &str = "printf '%s\\n' ETCD_ARCHIVE_DIR=/var/lib/etcd/archive ETCD_ARCHIVE=1s \
+    'ETCD_SNAPSHOT_SCHEDULE_CRON=\"@every 10s\"' >> /etc/etcd/etcd.env\n";
+
 /// Runs the rules on prepared series, which cover the minutes that most alerts wait.
 pub fn unit_tests(options: &Options) -> Outcome {
     let tests = options.root.join("testing/deploy/alerts.yml");
@@ -31,7 +35,7 @@ impl Prometheus<'_> {
         let [start] = guide.steps("Run Prometheus")?;
         guide.finish()?;
 
-        cluster.in_turn(&expose)?;
+        cluster.in_turn(&format!("{BACKUPS}{expose}"))?;
         let host = &cluster.workstation;
         host.run("sed -i 's/_interval: 15s/_interval: 1s/' deploy/monitoring/prometheus.yml")?;
         host.run(&format!("{start}export PROMETHEUS=$!"))?;
@@ -39,6 +43,7 @@ impl Prometheus<'_> {
         // After three scrapes, the rules have been evaluated on data.
         prometheus.wait_for("count(sum_over_time(up[5m]) >= 3) == 3")?;
         // The disk of a busy test machine may really be slow.
+        prometheus.wait_for("min(kelson_archive_last_verified_timestamp_seconds) > 0")?;
         prometheus.wait_for(r#"absent(ALERTS{alertname!="EtcdSlowSyncs", type!="SlowDisk"})"#)?;
         Ok(prometheus)
     }
