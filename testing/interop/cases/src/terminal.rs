@@ -5,8 +5,10 @@
 use std::path::Path;
 use std::process::Command;
 
+use serde_json::Value;
 use support::failure::{During, Outcome, fail};
-use support::member::Url;
+use support::member::{Member, Url, WAIT};
+use support::{cluster, ensure};
 use tempfile::TempDir;
 
 use crate::case::{Case, Step};
@@ -18,6 +20,8 @@ use crate::{Options, cases, etcdutl, invocations};
 
 /// Saved by the cases of etcdctl, and read by those of etcdutl.
 const SNAPSHOT: &str = "snapshot.db";
+/// The folder of the archive that the cases of etcdutl read.
+const ARCHIVE: &str = "backups";
 
 pub fn run(options: &Options) -> Outcome<Tally> {
     let ours = &options.ours;
@@ -30,13 +34,42 @@ pub fn run(options: &Options) -> Outcome<Tally> {
         snapshot = std::fs::read(folder.path().join(SNAPSHOT)).during(SNAPSHOT)?;
         Ok(transcripts)
     })?;
+    let source = TempDir::new()?;
+    let timeline = write_archive(&mut plan(ours, ours, &urls, source.path())?[0], source.path())?;
     total += compare_streams(options, "etcdutl", &ours.etcdutl, |steps, streams, folder| {
         std::fs::write(folder.path().join(SNAPSHOT), &snapshot)?;
+        let copy =
+            Command::new("cp").arg("-r").arg(source.path().join(ARCHIVE)).arg(folder.path()).status()?;
+        ensure!(copy.success(), "cp failed to copy the archive");
         let mut runner = Runner::new(&ours.etcdutl, folder.path(), etcdutl::logs);
+        runner.env("ETCD_ARCHIVE_DIR", ARCHIVE);
+        runner.name("TIMELINE", &timeline);
         runner.streams = streams;
         invocations(steps).into_iter().map(|case| runner.run(case)).collect()
     })?;
     Ok(total)
+}
+
+/// Runs `member` until its archive in `folder` holds two puts of the key `a`. Returns the timeline.
+fn write_archive(member: &mut Member, folder: &Path) -> Outcome<String> {
+    let dir = folder.join(ARCHIVE);
+    member.variable("ETCD_ARCHIVE_DIR", &dir).variable("ETCD_ARCHIVE", "1s");
+    cluster::start(std::slice::from_mut(member))?;
+    let wait_for = |revision: u64| {
+        WAIT.until_ok(|| {
+            let mut ls = Command::new(&member.programs.etcdutl);
+            let output = ls.args(["archive", "ls", "-w", "json", "--archive-dir"]).arg(&dir).output()?;
+            let timeline = &serde_json::from_slice::<Value>(&output.stdout)?["timelines"][0];
+            ensure!(timeline["spans"][0]["lastRevision"] == revision, "the archive holds {timeline}");
+            Ok(timeline["timeline"].as_str().unwrap_or_default().to_owned())
+        })
+    };
+    member.etcdctl_until_ok(&["put", "a", "1"])?;
+    wait_for(2)?;
+    member.etcdctl(&["put", "a", "2"])?;
+    let timeline = wait_for(3)?;
+    member.terminate()?;
+    Ok(timeline)
 }
 
 fn compare_streams(

@@ -71,6 +71,12 @@ impl Source {
 
     /// A local file must be usable while the bucket is not, so the bucket's revisions are only taken if it answers.
     fn local(flags: &Flags, file: PathBuf) -> Result<Source, Exit> {
+        if file.is_dir() {
+            return Err(Exit::bad_args(format!(
+                "--snapshot must name a file, and {} is a directory",
+                file.display()
+            )));
+        }
         let values = Values::of_tool(flags);
         let keys = values.keys().map_err(Exit::bad_args)?;
         let (mut newest_revision, mut notes) = (Revision::ZERO, Vec::new());
