@@ -30,6 +30,9 @@ const IDLE_MAX: Duration = Duration::from_secs(15);
 const IDLE_CONNECTIONS_MAX: usize = 16;
 /// A server may be silent this many times longer while it joins the parts of an upload.
 const COMPLETION_STALL_FACTOR: u32 = 8;
+/// We cannot see bytes leave the kernel's send buffer, so a large request may stall for as long as that takes.
+const SEND_BUFFER_MAX_BYTES: usize = 4 << 20;
+const SLOW_LINK_BYTES_PER_SEC: usize = 128 << 10;
 
 #[derive(Clone, Copy)]
 pub struct Limits {
@@ -101,6 +104,8 @@ impl Http {
         let is_completion = request.method() == Method::POST
             && request.uri().query().is_some_and(|it| it.contains("uploadId"));
         let stall = limits.stall * if is_completion { COMPLETION_STALL_FACTOR } else { 1 };
+        let drain_secs = request.body().len().min(SEND_BUFFER_MAX_BYTES) / SLOW_LINK_BYTES_PER_SEC;
+        let stall = stall + Duration::from_secs(drain_secs as u64);
         let exchange = async {
             let mut connection = match self.take_idle() {
                 Some(connection) => connection,

@@ -78,7 +78,7 @@ impl Credentials {
             (Err(why), _) => return Err(Failure::Other(why)),
         };
         let now = Instant::now();
-        let renew_at = now + life.saturating_sub(RENEWAL_MARGIN).max(life / 2);
+        let renew_at = now + time_to_renewal(life);
         *self.current.lock() =
             Some(Current { credential: credential.clone(), renew_at, expires_at: now + life });
         Ok(credential)
@@ -131,6 +131,10 @@ impl CredentialProvider for Credentials {
     }
 }
 
+fn time_to_renewal(life: Duration) -> Duration {
+    life.saturating_sub(RENEWAL_MARGIN).max(life / 2)
+}
+
 /// Returns the keys of the options. Each falls back on its variable, as in k3s.
 fn given_keys(options: &S3Options, variables: &Variables) -> Result<Option<Arc<AwsCredential>>, String> {
     let either = |option: &Option<Secret>, name: &str| match option {
@@ -156,4 +160,15 @@ fn given_keys(options: &S3Options, variables: &Variables) -> Result<Option<Arc<A
 /// Takes [`Secret`]s because `object_store` panics on a text that is invalid in a header.
 fn credential(key: Secret, secret: Secret, token: Option<Secret>) -> Arc<AwsCredential> {
     Arc::new(AwsCredential { key_id: key.0, secret_key: secret.0, token: token.map(|token| token.0) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn renewal_comes_before_expiry() {
+        let renewals = [3600, 60, 0].map(|secs| time_to_renewal(Duration::from_secs(secs)).as_secs());
+        assert_eq!(renewals, [3360, 30, 0]);
+    }
 }
