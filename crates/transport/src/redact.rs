@@ -18,12 +18,13 @@ pub fn arguments(arguments: &[String]) -> Vec<String> {
     let mut in_pem = false;
     let mut shown = Vec::new();
     for argument in arguments {
-        shown.push(match argument.split_once('=') {
+        let masked = match argument.split_once('=') {
             _ if in_pem => MASK.to_owned(),
-            _ if is_flag(previous) && value(previous, argument) != *argument => value(previous, argument),
             Some((flag, given)) if is_flag(flag) => format!("{flag}={}", value(flag, given)),
             _ => text(argument),
-        });
+        };
+        // Without knowing which flags are booleans, the argument may also be the value of the one before it.
+        shown.push(if is_flag(previous) { value(previous, &masked) } else { masked });
         in_pem = (in_pem || argument.contains(PEM_BEGIN)) && !argument.contains(PEM_END);
         previous = argument;
     }
@@ -91,6 +92,7 @@ mod tests {
             ("--s3-secret-key a --s3-session-token=b", "--s3-secret-key *** --s3-session-token=***"),
             ("--s3-proxy http://u:p@h:1 --s3-proxy=u:p@h", "--s3-proxy http://***@h:1 --s3-proxy=***@h"),
             ("--s3-endpoint=https://k:a/b@h --a=unix:///b@c", "--s3-endpoint=https://***@h --a=unix:///b@c"),
+            ("--s3-insecure --s3-secret-key=a@b", "--s3-insecure --s3-secret-key=***"),
             ("--archive-identity AGE-SECRET-KEY-1A", "--archive-identity ***"),
             ("--key-file /secret/k --discovery-user u", "--key-file /secret/k --discovery-user u"),
         ] {
