@@ -67,41 +67,75 @@ impl Snapshot {
     /// Writes the snapshot with its SHA-256 to `path`. The file gets that name only after each page has matched its
     /// checksum, and the disk has returned what was written.
     pub fn write_to(self, member: &Member, path: &Path, encoding: Encoding) -> Result<(), CopyError> {
-        let dir = disk::parent_of(path);
-        let mut unfinished = path.as_os_str().to_owned();
-        unfinished.push(UNFINISHED);
-        let unfinished = Path::new(&unfinished);
-        let written = disk::make_dirs(&RealDisk, dir).and_then(|()| {
-            self.write_checked(member, unfinished, encoding)?;
-            RealDisk.rename(unfinished, path)?;
-            RealDisk.sync_dir(dir)
-        });
-        written.map_err(|source| {
-            RealDisk.remove_file(unfinished).ok();
-            if disk::is_full(&source) {
-                CopyError::NoRoom { dir: dir.to_path_buf() }
-            } else if member.check_stop().is_break() {
-                CopyError::Server(server::Error::Stopped)
-            } else {
-                CopyError::Io { path: path.to_path_buf(), source }
-            }
-        })
+        let size_bytes = self.size_bytes();
+        write_file(member, path, encoding, size_bytes, |plain| copy(member, self.reader, plain))
     }
+}
 
-    fn write_checked(self, member: &Member, path: &Path, encoding: Encoding) -> io::Result<()> {
-        let room = Room::in_dir(disk::parent_of(path));
-        if !encoding.is_compressed && room.left_bytes() < self.size_bytes() {
-            return Err(io::ErrorKind::StorageFull.into());
+/// Copies the local file `source` to `path` with a further encoding, and with the checks of [`Snapshot::write_to`].
+pub fn encode_file(member: &Member, source: &Path, path: &Path, encoding: Encoding) -> Result<(), CopyError> {
+    let failed = |source| CopyError::Io { path: path.to_path_buf(), source };
+    let file = RealDisk.open(source, OpenMode::ReadOnly).map_err(failed)?;
+    write_file(member, path, encoding, file.len().map_err(failed)?, |output| {
+        let (mut offset, mut chunk) = (0, vec![0; CHUNK_BYTES]);
+        while let count @ 1.. = file.read_at(&mut chunk, offset)? {
+            unless_stopping(member)?;
+            output.write_all(&chunk[..count])?;
+            file.drop_cache(offset..offset + count as u64);
+            offset += count as u64;
         }
-        let file = RealDisk.open(path, OpenMode::Create)?;
-        file.set_len(0)?;
-        let output = Output { file, room, size_bytes: 0, synced_bytes: 0, checksum: 0 };
-        let mut output = BufWriter::with_capacity(CHUNK_BYTES, output);
-        member.keys.encode(encoding, &mut output, |plain| copy(member, self.reader, plain))?;
-        let output = output.into_inner()?;
-        output.file.sync_data()?;
-        output.read_back(member)
+        Ok(())
+    })
+}
+
+/// Encodes the `size_bytes` that `fill` writes into a file, which gets the name `path` once it is checked.
+fn write_file(
+    member: &Member,
+    path: &Path,
+    encoding: Encoding,
+    size_bytes: u64,
+    fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> Result<(), CopyError> {
+    let dir = disk::parent_of(path);
+    let mut unfinished = path.as_os_str().to_owned();
+    unfinished.push(UNFINISHED);
+    let unfinished = Path::new(&unfinished);
+    let written = disk::make_dirs(&RealDisk, dir).and_then(|()| {
+        write_checked(member, unfinished, encoding, size_bytes, fill)?;
+        RealDisk.rename(unfinished, path)?;
+        RealDisk.sync_dir(dir)
+    });
+    written.map_err(|source| {
+        RealDisk.remove_file(unfinished).ok();
+        if disk::is_full(&source) {
+            CopyError::NoRoom { dir: dir.to_path_buf() }
+        } else if member.check_stop().is_break() {
+            CopyError::Server(server::Error::Stopped)
+        } else {
+            CopyError::Io { path: path.to_path_buf(), source }
+        }
+    })
+}
+
+fn write_checked(
+    member: &Member,
+    path: &Path,
+    encoding: Encoding,
+    size_bytes: u64,
+    fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<()> {
+    let room = Room::in_dir(disk::parent_of(path));
+    if !encoding.is_compressed && room.left_bytes() < size_bytes {
+        return Err(io::ErrorKind::StorageFull.into());
     }
+    let file = RealDisk.open(path, OpenMode::Create)?;
+    file.set_len(0)?;
+    let output = Output { file, room, size_bytes: 0, synced_bytes: 0, checksum: 0 };
+    let mut output = BufWriter::with_capacity(CHUNK_BYTES, output);
+    member.keys.encode(encoding, &mut output, fill)?;
+    let output = output.into_inner()?;
+    output.file.sync_data()?;
+    output.read_back(member)
 }
 
 fn copy(member: &Member, mut reader: SnapshotReader, output: &mut dyn Write) -> io::Result<()> {

@@ -4,7 +4,8 @@
 //!
 //! | thread | does | waits for the bucket |
 //! |---|---|---|
-//! | `schedule` | takes, uploads and prunes scheduled snapshots | yes |
+//! | `schedule::taker` | takes scheduled snapshots, and prunes the local ones | never |
+//! | `schedule::uploader` | uploads one unless another member has, and prunes those in the bucket | yes |
 //! | `archiver::monitor` | gives entries a time, bounds the kept log, reports the lag | never |
 //! | `archiver::log` | finds this cluster's timeline; writes its pieces, or stands by | yes |
 //! | `archiver::upkeep` | on the member that writes: bases, marks, the proof, retention | yes |
@@ -14,6 +15,7 @@ mod copy;
 mod member;
 mod metrics;
 mod room;
+mod schedule;
 
 use std::io;
 use std::sync::Arc;
@@ -27,6 +29,7 @@ use tokio::runtime::Handle;
 
 use crate::archiver::Archiver;
 use crate::member::Member;
+use crate::schedule::Timelines;
 
 /// How long a stopping member waits for its last piece.
 const LAST_PIECE_WAIT: Duration = Duration::from_secs(2);
@@ -52,6 +55,10 @@ impl Backups {
         let archive = config.place.clone().zip(config.archive);
         let archiver =
             archive.map(|(place, options)| Archiver::start(&member, place, options)).transpose()?;
+        if let Some(options) = config.snapshots {
+            let timelines = if archiver.is_some() { Timelines::Archive } else { Timelines::Listing };
+            schedule::start(&member, options, config.place, timelines)?;
+        }
         Ok(Backups { member, archiver })
     }
 
