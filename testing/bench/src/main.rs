@@ -7,6 +7,7 @@
 //! `--save` keeps a row's figures in [`results`]. `--check` compares them with the [`targets`] and updates the
 //! [`pages`] that quote them.
 
+mod archive;
 mod catch_up;
 mod cluster;
 mod etcdctl;
@@ -135,6 +136,7 @@ fn run_row(name: &str, plan: &Plan) -> Outcome<Run> {
         "etcdctl" => etcdctl::run(plan, homes[0]),
         "maintenance" => maintenance::run(plan, homes[0]),
         "million" => million::run(plan, homes[0]),
+        archive::ROW => archive::run(plan, homes[0]),
         top::ROW => top::run(plan, homes[0]),
         overload::ROW => overload::run(plan, homes[0]),
         "catch-up" => catch_up::run(plan, &homes),

@@ -7,14 +7,14 @@ use std::time::Duration;
 use support::failure::{During, OrFail, Outcome, fail};
 
 use crate::pki::Pki;
-use crate::{cluster, first_reads, large_store, overload, rows, sick, top};
+use crate::{archive, cluster, first_reads, large_store, overload, rows, sick, top};
 
 const USAGE: &str = "bench --go ETCD --ours ETCD [OPTIONS]
 bench --check    compare the saved results with the targets, and update the figures in the docs
   --rows     NAME,NAME…: put1 put100 put1000 get sget list1 list4 stream1 stream4 list100k txn
              sizes read-mostly conns1000 first-reads watch etcdctl maintenance million (default: all of these);
              long rows: start3m load10m start10m defrag10m compact10m (they share one store)
-             overload (needs root) top;
+             overload (needs root) top archive (only ours; needs minio);
              of clusters: put1-leader put1-all put100-leader put100-all put1000-leader put1000-all
              get-followers txn-all mixture catch-up, and the long row sick (needs root and iptables);
              `all` includes the long rows
@@ -151,7 +151,7 @@ pub fn select_rows(list: Option<&str>, members: usize) -> Outcome<Vec<&'static s
     };
     let Some(list) = list else { return Ok(known) };
     if members <= 1 {
-        known.extend(large_store::ROWS.into_iter().chain([overload::ROW, top::ROW]));
+        known.extend(large_store::ROWS.into_iter().chain([overload::ROW, top::ROW, archive::ROW]));
     } else if members == sick::ADDRESSES.len() {
         known.push(sick::ROW);
     }

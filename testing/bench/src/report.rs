@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::results::{Record, Results, Sample, median};
 use crate::rows::COLUMNS;
-use crate::{cluster, rows};
+use crate::{archive, cluster, rows};
 
 /// Returns a table with one line per figure of a row.
 pub fn figures(record: &Record, baseline: &str) -> String {
@@ -71,7 +71,7 @@ pub fn basis(record: &Record) -> String {
 
 /// Returns whether a row ends after `--seconds`. The other rows end when their work is done.
 fn is_timed(name: &str) -> bool {
-    name == "watch"
+    ["watch", archive::ROW].contains(&name)
         || rows::ROWS.iter().any(|row| row.name == name)
         || cluster::ROWS.iter().any(|row| row.name == name)
 }
