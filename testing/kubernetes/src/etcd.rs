@@ -81,7 +81,7 @@ impl Etcd {
 
     /// Returns the loopback client URL, which network faults do not affect.
     pub fn local_client_url(&self) -> String {
-        format!("https://127.0.0.1:{}", self.member.client_url.port())
+        format!("{}://127.0.0.1:{}", self.member.client_url.scheme, self.member.client_url.port())
     }
 
     pub fn peer_url(&self) -> String {

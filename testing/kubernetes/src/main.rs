@@ -14,6 +14,7 @@ mod measure;
 mod node;
 mod objects;
 mod options;
+mod outside_store;
 mod page;
 mod pki;
 mod process;
@@ -75,6 +76,9 @@ fn each_variant(options: &Options) -> Outcome {
         Ok(Kubernetes { programs: program(&options.upstream, variant.release())?, variant })
     };
     for kubernetes in options.variants().into_iter().map(find).collect::<Outcome<Vec<_>>>()? {
+        if !options.store.is_empty() {
+            return outside_store::run(options, &kubernetes, &options.store);
+        }
         let name = kubernetes.variant.name();
         println!("{name}");
         let out = if options.matrix { options.out.join(name) } else { options.out.clone() };

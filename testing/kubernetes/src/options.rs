@@ -1,5 +1,6 @@
 //! The command line.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -122,6 +123,9 @@ pub struct Options {
     /// Only compare the decoder with the samples in this folder, testdata/HEAD of the Go module k8s.io/api
     #[arg(long, exclusive = true)]
     pub samples: Option<PathBuf>,
+    /// Only keep a control plane busy on this running member, until SIGTERM; repeatable
+    #[arg(long, group = "script", value_name = "IP:PORT")]
+    pub store: Vec<SocketAddr>,
     /// Fill the store up to its quota, and then up to the alarm
     #[arg(long, group = "script", conflicts_with_all = ["quick", "parts"])]
     fill_store: bool,
