@@ -5,7 +5,7 @@
 
 use crate::programs::Source;
 use crate::shell::{self, root};
-use crate::{Command, Failure, programs};
+use crate::{Command, Failure, archive, programs};
 
 pub const COMMAND: Command = Command {
     name: "bench",
@@ -44,6 +44,9 @@ fn bench(arguments: &[String]) -> Result<(), Failure> {
     }
     let mut run = if given("--smoke") { shell::harness("bench")? } else { optimised()? };
     run.args(&paths).args(&rest);
+    if rest.iter().flat_map(|argument| argument.split(',')).any(|row| ["archive", "all"].contains(&row)) {
+        run.env("PATH", archive::path_with_s3_servers()?);
+    }
     // Relative paths in the arguments refer to the user's working directory.
     run.current_dir(std::env::current_dir()?);
     shell::run("bench", &mut run)

@@ -1,5 +1,6 @@
 //! `cargo xtask <command>`: development tasks. Each command has one module and one line in [`COMMANDS`].
 
+mod archive;
 mod bench;
 mod chaos;
 mod ci;
@@ -57,6 +58,7 @@ const COMMANDS: &[Command] = &[
     ui::COMMAND,
     deploy::COMMAND,
     outages::COMMAND,
+    archive::COMMAND,
     released::COMMAND,
     lockstep::COMMAND,
     chaos::COMMAND,
