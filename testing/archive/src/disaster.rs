@@ -16,9 +16,9 @@ use crate::Scenario;
 use crate::client::{self, Client, encode, number};
 use crate::folder::{Folder, INTERVAL};
 use crate::site::Site;
-use crate::tool;
+use crate::{snapshot, tool};
 
-pub const SCENARIOS: &[Scenario] = &[("disaster", disaster)];
+pub const SCENARIOS: &[Scenario] = &[("disaster", disaster), ("quick-start", quick_start)];
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
 const OBJECT_BYTES: usize = 7680;
@@ -184,8 +184,27 @@ fn restore(site: &Site, folder: &Folder, members: &mut [Member]) -> Outcome {
 /// Returns a shell that runs `script` with our programs, and stops at the first command that fails.
 fn shell(site: &Site, folder: &Folder, script: &str) -> Command {
     let mut command = folder.command("bash".as_ref());
-    let programs = site.ours.etcd.parent().map(|folder| folder.display().to_string()).unwrap_or_default();
-    command.env("PATH", format!("{programs}:{}", std::env::var("PATH").unwrap_or_default()));
-    command.args(["-euo", "pipefail", "-c", script]);
+    command.env("PATH", path(site)).args(["-euo", "pipefail", "-c", script]);
     command
+}
+
+/// Returns a `PATH` that begins with our programs.
+fn path(site: &Site) -> String {
+    let ours = site.ours.etcd.with_file_name("");
+    format!("{}:{}", ours.display(), std::env::var("PATH").unwrap_or_default())
+}
+
+/// The guide uses the default ports, so it runs in a network of its own. Its processes end with the shell.
+fn quick_start(site: &Site) -> Outcome {
+    let guide = Guide::read("docs/archive.md")?;
+    let script = format!("ip link set lo up\n{}", guide.commands("Try it")?.concat());
+    let mut command = Command::new("timeout");
+    command.args(["--signal=KILL", "180", "unshare", "--map-root-user", "--net", "--pid", "--kill-child"]);
+    command.args(["bash", "-euo", "pipefail", "-c", &script]);
+    command.current_dir(&site.dir).env_clear().env("PATH", path(site));
+    tool::run(&mut command)?.succeeded()?.says("verified at")?.says("deleted")?;
+    let state = snapshot::take_state(site, &site.dir.join("before.db"))?;
+    let greeting = state.keys.get("greeting").map(|stored| &stored.value);
+    ensure!(greeting == Some(&encode("hello")), "before.db holds {state:?}");
+    Ok(())
 }
