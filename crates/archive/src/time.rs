@@ -15,6 +15,8 @@ pub fn parse(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
     let invalid = |reason: &str| format!("invalid time {text:?}: {reason}");
     if let Some(age) = text.strip_suffix(" ago") {
         let time = parse_age(age).and_then(|age| now.timestamp().checked_sub(age).ok());
+        // The archive's times have milliseconds, and messages repeat this one.
+        let time = time.and_then(|time| Timestamp::from_millisecond(time.as_millisecond()).ok());
         return time.ok_or_else(|| invalid(FORMS));
     }
     let (civil, zone) = split_zone(text).ok_or_else(|| invalid("the zone is not known"))?;
