@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use support::failure::{During, Outcome, fail};
 use support::member::{Member, Url, WAIT};
 use support::{cluster, ensure};
@@ -22,6 +22,8 @@ use crate::{Options, cases, etcdutl, invocations};
 const SNAPSHOT: &str = "snapshot.db";
 /// The folder of the archive that the cases of etcdutl read.
 const ARCHIVE: &str = "backups";
+/// An object of Kubernetes, because `archive get` escapes any other value on a terminal.
+const OBJECT_KEY: &str = "/registry/example.com/widgets/a";
 
 pub fn run(options: &Options) -> Outcome<Tally> {
     let ours = &options.ours;
@@ -43,6 +45,7 @@ pub fn run(options: &Options) -> Outcome<Tally> {
         ensure!(copy.success(), "cp failed to copy the archive");
         let mut runner = Runner::new(&ours.etcdutl, folder.path(), etcdutl::logs);
         runner.env("ETCD_ARCHIVE_DIR", ARCHIVE);
+        runner.name("OBJECT", OBJECT_KEY);
         runner.name("TIMELINE", &timeline);
         runner.streams = streams;
         invocations(steps).into_iter().map(|case| runner.run(case)).collect()
@@ -50,7 +53,7 @@ pub fn run(options: &Options) -> Outcome<Tally> {
     Ok(total)
 }
 
-/// Runs `member` until its archive in `folder` holds two puts of the key `a`. Returns the timeline.
+/// Runs `member` until its archive in `folder` holds two versions of [`OBJECT_KEY`]. Returns the timeline.
 fn write_archive(member: &mut Member, folder: &Path) -> Outcome<String> {
     let dir = folder.join(ARCHIVE);
     member.variable("ETCD_ARCHIVE_DIR", &dir).variable("ETCD_ARCHIVE", "1s");
@@ -64,9 +67,13 @@ fn write_archive(member: &mut Member, folder: &Path) -> Outcome<String> {
             Ok(timeline["timeline"].as_str().unwrap_or_default().to_owned())
         })
     };
-    member.etcdctl_until_ok(&["put", "a", "1"])?;
+    let object = |size: u32| {
+        json!({ "apiVersion": "example.com/v1", "kind": "Widget", "metadata": { "name": "a" }, "size": size })
+            .to_string()
+    };
+    member.etcdctl_until_ok(&["put", OBJECT_KEY, &object(1)])?;
     wait_for(2)?;
-    member.etcdctl(&["put", "a", "2"])?;
+    member.etcdctl(&["put", OBJECT_KEY, &object(2)])?;
     let timeline = wait_for(3)?;
     member.terminate()?;
     Ok(timeline)
