@@ -130,6 +130,11 @@ impl Scratch {
         Ok(Scratch { path: path.to_path_buf(), file: created.map_err(Error::io("create", path))? })
     }
 
+    /// Lets readers open the finished file by its path. No other writer can take it over until this is dropped.
+    pub fn admit_readers(&self) -> Result<(), Error> {
+        self.file.try_lock(LockKind::Shared).map_err(Error::io("lock", &self.path))
+    }
+
     /// Empties the file. Fails unless its disk then has room for `size_bytes`.
     pub(crate) fn clear_for(&self, size_bytes: u64) -> Result<(), Error> {
         self.file.set_len(0).map_err(Error::io("truncate", &self.path))?;

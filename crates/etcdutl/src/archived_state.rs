@@ -1,7 +1,7 @@
 //! The archive as a source for `recover`: finds the damaged member's timeline, and restores that one's newest state.
 //!
 //! Another life of the cluster has the same id and the same indexes. So a timeline is used only with a proof: the
-//! member's log holds one of its requests, or its replay meets the database file's commit, index for revision.
+//! member's log holds one of its requests, or its replay meets the database file's newest commit.
 
 use std::cell::RefCell;
 use std::ops::ControlFlow;
@@ -12,7 +12,8 @@ use archive::{Archive, BaseName, Catalog, Error, LastEntry, Run, Scratch, Step, 
 use cobra::{Exit, Flags, print_diagnostic};
 use raft::Index;
 use replay::Replay;
-use salvage::{Archived, Clues};
+use salvage::{Archived, Clues, Commit};
+use storage::Bucket;
 
 use crate::progress::Progress;
 
@@ -29,11 +30,11 @@ pub struct ArchivedState {
 
 /// Why a timeline may be the member's.
 #[derive(Clone, Copy)]
-enum Evidence {
+enum Evidence<'a> {
     /// The log holds one of its requests. They agree up to the entry `last`.
     Log { last: Index },
-    /// Only a replay can tell: it must be at this revision after this entry.
-    Commit { index: Index, revision: u64 },
+    /// Only a replay can tell: it must meet this commit.
+    Commit(&'a Commit),
 }
 
 enum Attempt {
@@ -94,20 +95,19 @@ impl ArchivedState {
         &self,
         archive: &Archive,
         catalog: &Catalog,
-        evidence: Evidence,
+        evidence: Evidence<'_>,
         clues: &Clues<'_>,
     ) -> Result<Attempt, Error> {
-        let (base_max, limit) = match evidence {
-            Evidence::Log { last } => (last, last),
-            Evidence::Commit { index, .. } => (index, Index::MAX),
+        let (base_max, limit, mut unmet) = match evidence {
+            Evidence::Log { last } => (last, last, None),
+            Evidence::Commit(commit) => (commit.index, Index::MAX, Some(commit)),
         };
         let Some(span) = catalog.spans().into_iter().rfind(|span| span.first_index <= base_max) else {
             return Ok(Attempt::NotThisTimeline);
         };
         let (last, mut bases) = (span.last_index.min(limit), catalog.bases_in(&span));
         bases.retain(|base| base.name.index <= base_max);
-        if matches!(evidence, Evidence::Commit { index, revision } if last < index || span.first_revision.get() > revision.max(1))
-        {
+        if unmet.is_some_and(|commit| last < commit.index || span.first_revision.get() > commit.revision) {
             return Ok(Attempt::NotThisTimeline);
         }
         if clues.whole_at.is_some_and(|whole_at| whole_at >= last) {
@@ -115,15 +115,12 @@ impl ArchivedState {
         }
         let (scratch, path) = self.create_scratch()?;
         let mut replay = self.open_base(archive, &bases, &scratch)?;
-        let mut unmet = match evidence {
-            Evidence::Log { .. } => None,
-            Evidence::Commit { index, revision } => Some((index, revision.max(1))),
-        };
         let mut entries = archive.entries(catalog, replay.applied().index.next()).until(last);
         let (progress, mut done_bytes) = (Progress::of("replaying the archive", 0), 0);
         loop {
-            let is_there = |(index, _): &mut (Index, u64)| *index == replay.applied().index;
-            if unmet.take_if(is_there).is_some_and(|(_, revision)| revision != replay.revision().get()) {
+            if let Some(commit) = unmet.take_if(|commit| commit.index == replay.applied().index)
+                && !meets(&mut replay, commit).map_err(|error| scratch.failed(error))?
+            {
                 return Ok(Attempt::NotThisTimeline);
             }
             let entry = match entries.next() {
@@ -142,6 +139,7 @@ impl ArchivedState {
         }
         let (timeline, revision) = (catalog.timeline, replay.revision().get());
         replay.finish().map_err(|error| scratch.failed(error))?;
+        scratch.admit_readers()?;
         self.note(format!("the archive reaches revision {revision}, in its timeline {timeline}"));
         self.scratch.replace(Some(scratch));
         Ok(Attempt::Restored(Archived { path, name: format!("the archive in {}", archive.blobs) }))
@@ -189,7 +187,7 @@ impl salvage::Archive for ArchivedState {
             archive.and_then(|archive| self.search(archive, clues).map_err(|error| error.to_string()));
         if let Err(reason) = &found {
             self.note(format!(
-                "the archive was not used: {reason}. If data is lost, fix that and run the command again"
+                "the archive was not used: {reason}. If it holds lost data, fix that, and repeat the recovery from the old files"
             ));
         }
         notes.extend(self.notes.borrow().iter().cloned());
@@ -198,7 +196,11 @@ impl salvage::Archive for ArchivedState {
 }
 
 /// Returns `None` if the timeline is another life's, or if nothing can show that it is not.
-fn evidence(archive: &Archive, catalog: &Catalog, clues: &Clues<'_>) -> Result<Option<Evidence>, Error> {
+fn evidence<'a>(
+    archive: &Archive,
+    catalog: &Catalog,
+    clues: &'a Clues<'_>,
+) -> Result<Option<Evidence<'a>>, Error> {
     let agrees = |end: &LastEntry| Some(LastEntry::of(clues.entry(end.index)?) == Some(*end));
     let ends = || catalog.pieces.iter().map(|piece| piece.name.last);
     let shared = ends().filter(|end| agrees(end) == Some(true)).map(|end| end.index).max();
@@ -225,6 +227,12 @@ fn evidence(archive: &Archive, catalog: &Catalog, clues: &Clues<'_>) -> Result<O
             }
         }
     }
-    let by_commit = clues.commit.map(|(index, revision)| Evidence::Commit { index, revision });
-    Ok(shared.map(|_| Evidence::Log { last: Index::MAX }).or(by_commit))
+    Ok(shared.map(|_| Evidence::Log { last: Index::MAX }).or(clues.commit.as_ref().map(Evidence::Commit)))
+}
+
+/// Returns whether a replay that is at the commit's index has its revision and its record.
+fn meets(replay: &mut Replay, commit: &Commit) -> Result<bool, replay::Error> {
+    let (tx, (key, value)) = (replay.commit()?, &commit.record);
+    let found = tx.bucket(Bucket::Key.name())?.map(|keys| keys.get(&key.to_bytes())).transpose()?.flatten();
+    Ok(replay.revision().get() == commit.revision && found == Some(value))
 }

@@ -4,7 +4,9 @@
 use std::path::PathBuf;
 
 use apply::Command;
+use bytes::Bytes;
 use membership::ClusterId;
+use mvcc::RecordKey;
 use raft::{Entry, Index};
 
 use crate::choice::{Sources, read_whole};
@@ -32,10 +34,29 @@ pub struct Archived {
 /// What the damaged files tell about the life of the cluster that they belong to.
 pub struct Clues<'a> {
     pub(crate) log: &'a Log,
-    /// The applied index and the revision of the database file's newest commit.
-    pub commit: Option<(Index, u64)>,
+    /// `None` unless the database file still shows all of it.
+    pub commit: Option<Commit>,
     /// The index of the state that the files give without any loss, if they give one.
     pub whole_at: Option<Index>,
+}
+
+/// The newest commit of the database file.
+#[derive(Clone)]
+pub struct Commit {
+    pub index: Index,
+    pub revision: u64,
+    /// The key and the value of its last intact put in the `key` bucket. Two lives of a cluster can agree in the numbers.
+    pub record: (RecordKey, Bytes),
+}
+
+impl Commit {
+    fn of(newest: &Image) -> Option<Commit> {
+        let shows_revision =
+            newest.sealed_revision.is_some() || newest.gaps.last().is_none_or(|gap| gap.end < OPEN_END);
+        let last = newest.records.iter().rfind(|slot| !slot.at.tombstone && !slot.value.is_empty())?;
+        let (index, revision) = (newest.applied().index, newest.revision().get());
+        shows_revision.then(|| Commit { index, revision, record: (last.at, last.value.clone()) })
+    }
 }
 
 impl Clues<'_> {
@@ -64,12 +85,10 @@ impl Clues<'_> {
     }
 }
 
-/// Returns the best state of `sources` and of the archive. `commit` comes from the seal of the database file, and
-/// `end` is the last index that the member is known to have had.
+/// Returns the best state of `sources` and of the archive. `end` is the last index that the member is known to have had.
 pub(crate) fn best_state(
     mut sources: Sources<'_>,
     archive: Option<&dyn Archive>,
-    commit: Option<(Index, u64)>,
     end: Index,
     report: &mut Report,
 ) -> Result<(Image, Losses)> {
@@ -78,11 +97,9 @@ pub(crate) fn best_state(
     let own = sources.best_state(&mut own_report);
     let is_lossless = |image: &&Image| image.is_whole() && image.is_checked() && image.applied().index >= end;
     let lossless = own.as_ref().ok().map(|(image, _)| image).filter(is_lossless);
-    let shows_revision = |image: &&Image| image.gaps.last().is_none_or(|gap| gap.end < OPEN_END);
-    let unsealed = sources.newest.as_ref().filter(shows_revision);
     let clues = Clues {
         log: sources.log,
-        commit: commit.or(unsealed.map(|image| (image.applied().index, image.revision().get()))),
+        commit: sources.newest.as_ref().and_then(Commit::of),
         whole_at: lossless.map(|image| image.applied().index),
     };
     let mut notes = Vec::new();

@@ -39,7 +39,7 @@ mod result;
 #[cfg(test)]
 mod tests;
 
-pub use archived::{Archive, Archived, Clues};
+pub use archived::{Archive, Archived, Clues, Commit};
 pub use correct::correct;
 pub use error::Error;
 pub use files::Paths;

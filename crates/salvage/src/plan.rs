@@ -125,9 +125,8 @@ pub fn plan_with(
         archived: None,
         progress,
     };
-    let commit = seal.map(|seal| (Index(seal.position.applied_index), seal.position.revision));
     let archive = archive.filter(|_| may_need_backup);
-    let (mut image, mut losses) = archived::best_state(sources, archive, commit, end, &mut report)?;
+    let (mut image, mut losses) = archived::best_state(sources, archive, end, &mut report)?;
     if let Some(database) = database.as_ref().filter(|_| report.findings.is_empty()) {
         progress("checking the database file", 0, 0);
         report.findings.extend(structural_fault(database, paths));
