@@ -4,6 +4,7 @@ use std::path::Path;
 
 use bolt::{Db, Layout, Options};
 use disk::{Disk, OpenMode, RealDisk};
+use mvcc::Revision;
 use storage::snapshot::{self, Checksum, VerifyError};
 
 use super::name::Position;
@@ -26,5 +27,7 @@ pub fn check(path: &Path) -> Result<Position, String> {
         VerifyError::NoKeys => "it is not a database of etcd".to_owned(),
         VerifyError::Record(_) => "a record is malformed".to_owned(),
     })?;
-    Position::of(&tx, revision).map_err(|error| error.to_string())
+    let storage::Applied { index, term } = storage::applied(&tx).map_err(|error| error.to_string())?;
+    // A store without any write is at revision 1.
+    Ok(Position { index, term, revision: revision.max(Revision::FIRST) })
 }

@@ -8,7 +8,6 @@
 use std::fmt;
 use std::str::FromStr;
 
-use bolt::ReadTx;
 use jiff::Timestamp;
 use mvcc::Revision;
 use raft::{Index, Term};
@@ -55,21 +54,13 @@ pub struct Position {
 }
 
 impl Position {
-    /// Reads the position of a database whose revision is known.
-    pub fn of(tx: &ReadTx, revision: Revision) -> bolt::Result<Position> {
-        let storage::Applied { index, term } = storage::applied(tx)?;
-        Ok(Position { index, term, revision })
-    }
-
     /// Returns whether a cluster that was at `earlier` can have come here by applying entries.
     ///
     /// Nothing goes back then, and each entry adds at most one revision. That also exposes a restore that has raised
     /// the revision, and most new clusters that have overtaken the old one's revision.
     pub fn follows(self, earlier: Position) -> bool {
-        // An empty store is at revision 1, but its file shows 0.
-        let revision = |position: Position| position.revision.get().max(1);
         let entries = self.index.0.checked_sub(earlier.index.0).filter(|entries| *entries < RECOVERY_JUMP);
-        let revisions = revision(self).checked_sub(revision(earlier));
+        let revisions = self.revision.get().checked_sub(earlier.revision.get());
         self.term >= earlier.term && entries.zip(revisions).is_some_and(|(entries, added)| added <= entries)
     }
 }

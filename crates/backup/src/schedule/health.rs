@@ -100,7 +100,7 @@ impl Health {
     fn describe(&self, failure: &Failure) -> Condition {
         let message = match self.place {
             Place::Local => "a scheduled snapshot has failed",
-            Place::Remote => "a scheduled snapshot is not uploaded",
+            Place::Remote => "uploading or pruning snapshots has failed",
         };
         let help = match failure {
             Failure::Copy(CopyError::Unsound | CopyError::Server(_)) => {

@@ -64,7 +64,7 @@ fn row((blobs, snapshot): (&dyn Blobs, &Snapshot)) -> Vec<String> {
         true => "checked".to_owned(),
         false => format!("damaged: {} bytes instead of {}", blob.size_bytes, name.size_bytes),
     };
-    let (location, revision) = (format!("{blobs}/{name}"), name.position.revision.get().max(1).to_string());
+    let (location, revision) = (format!("{blobs}/{name}"), name.position.revision.get().to_string());
     vec![
         location,
         name.time.to_string(),
@@ -84,7 +84,7 @@ fn json((blobs, snapshot): (&dyn Blobs, &Snapshot)) -> Json {
         ("member", Json::text(&name.member)),
         ("time", Json::Text(name.time.to_string())),
         ("timeline", Json::Text(name.timeline.to_string())),
-        ("revision", Json::Uint(name.position.revision.get().max(1))),
+        ("revision", Json::Uint(name.position.revision.get())),
         ("raftIndex", Json::Uint(name.position.index.0)),
         ("raftTerm", Json::Uint(name.position.term.0)),
         ("size", Json::Uint(blob.size_bytes)),

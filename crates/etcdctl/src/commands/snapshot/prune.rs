@@ -73,7 +73,7 @@ fn run(mut invocation: Invocation) -> Outcome {
         delete(&**blobs, listing, outdated, is_dry)?;
         let is_spared = |it: &&Snapshot| it.name.series != series || Some(it.name.timeline) != timeline;
         if let spared @ 1.. = listing.snapshots.iter().filter(is_spared).count() {
-            let text = format!("  {spared} of those belong to another --snapshot-name or --timeline\n");
+            let text = format!("  of another --snapshot-name or --timeline: {spared}\n");
             print(text.as_bytes());
         }
     }
