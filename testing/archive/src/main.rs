@@ -8,7 +8,9 @@ mod disaster;
 mod files;
 mod folder;
 mod moments;
+mod recover;
 mod restores;
+mod schedules;
 mod site;
 mod snapshot;
 mod snapshots;
@@ -36,6 +38,8 @@ const SCENARIOS: &[&[Scenario]] = &[
     moments::SCENARIOS,
     buckets::SCENARIOS,
     snapshots::SCENARIOS,
+    schedules::SCENARIOS,
+    recover::SCENARIOS,
     writers::SCENARIOS,
     disaster::SCENARIOS,
     files::SCENARIOS,
