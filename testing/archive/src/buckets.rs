@@ -1,6 +1,7 @@
 //! Buckets that fail, are slow, speak a dialect, or want new credentials.
 
 use std::fs;
+use std::path::Path;
 
 use serde_json::json;
 use support::failure::{During, Outcome, ensure};
@@ -94,39 +95,43 @@ fn full_backlog(site: &Site) -> Outcome {
     // The backlog holds one segment of the log.
     member.variable("ETCD_ARCHIVE_BACKLOG", "64MiB").flag("--max-wals=1").flag("--snapshot-count=5");
     member.flag("--snapshot-catchup-entries=5");
+    // A member keeps no backlog on a disk that is less than 15 % free, as the test's disk may be.
+    let memory = tempfile::tempdir_in("/dev/shm")?;
+    let wal = &memory.path().join("wal");
+    member.flag(format!("--wal-dir={}", wal.display()));
     let client = site::start(&mut member)?;
     folder.wait_until_archived(client.put_some("before", 3)?.revision)?;
 
     folder.relay.set(Some(Fault::Refuse))?;
-    fill_segment(&member, &client)?;
+    fill_segment(wal, &client)?;
     let kept = client.put_some("kept", 10)?;
     folder.relay.set(None)?;
     must_have_no_gap(&folder, kept.revision)?;
 
     folder.relay.set(Some(Fault::Refuse))?;
     member.wait_for_log(BEHIND)?;
-    let needed = segments(&member)?.pop();
+    let needed = segments(wal)?.pop();
     let lost = client.put_some("lost", 3)?;
-    (0..2).try_for_each(|_| fill_segment(&member, &client))?;
+    (0..2).try_for_each(|_| fill_segment(wal, &client))?;
     let newest = client.put_some("after", 10)?;
-    WAIT.until_true("the oldest segment is purged", || Ok(segments(&member)?.first() > needed.as_ref()))?;
+    WAIT.until_true("the oldest segment is purged", || Ok(segments(wal)?.first() > needed.as_ref()))?;
     folder.relay.set(None)?;
     must_name_gap(&folder, &member, &kept, &lost, &newest)
 }
 
 /// Grows the log until it begins a segment. The database stays small, because the large put is never executed.
-fn fill_segment(member: &Member, client: &Client) -> Outcome {
+fn fill_segment(wal: &Path, client: &Client) -> Outcome {
     let (key, value) = (encode("filler"), "AAAA".repeat(MIB / 3));
     let request = format!(r#"{{"failure":[{{"request_put":{{"key":"{key}","value":"{value}"}}}}]}}"#);
-    let last = segments(member)?.pop();
-    while segments(member)?.pop() == last {
+    let last = segments(wal)?.pop();
+    while segments(wal)?.pop() == last {
         client.send("kv/txn", &request)?;
     }
     Ok(())
 }
 
-fn segments(member: &Member) -> Outcome<Vec<String>> {
-    let files = fs::read_dir(member.data_dir.join("member/wal"))?.flatten();
+fn segments(wal: &Path) -> Outcome<Vec<String>> {
+    let files = fs::read_dir(wal)?.flatten();
     let mut names: Vec<_> = files.map(|file| file.file_name().display().to_string()).collect();
     names.retain(|name| name.ends_with(".wal"));
     names.sort();

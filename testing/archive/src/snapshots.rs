@@ -162,11 +162,17 @@ fn archive_retention(site: &Site) -> Outcome {
     // That much log is followed by a new base.
     client.put_noise("large", 2 << 20)?;
     let newest = client.put_some("second", 40)?;
+    folder.wait_for("a second base", |it| it.name == young.name && it.bases == 2)?;
+    folder.wait_until_archived(newest.revision)?;
+    // The first base is older than the retention, but still the newest verified one.
+    let later = Timestamp::now() + Duration::from_secs(5);
+    folder.wait_for("retention runs again", |it| it.name == young.name && it.last_time > later)?;
+    folder.export(&[&young.flag(), &to_revision(young.first_revision)])?;
+    folder.archive(&["verify", &young.flag()])?.succeeded()?;
     SLOW_WAIT.until_true("the first base and its log expire", || {
         let files = folder.files(&young.name)?;
         Ok(!young_files.iter().any(|name| files.contains(name) && !name.contains("/proofs/")))
     })?;
-    folder.wait_until_archived(newest.revision)?;
     ensure!(folder.files(&old.name)? == old_files, "the files of the former life have changed");
     folder.refused_export(&[&young.flag(), &to_revision(young.first_revision)])?.says("before")?;
     folder.refused_export(&[])?.says("--timeline")?.says(&old.name)?;

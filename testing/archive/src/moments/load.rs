@@ -35,7 +35,7 @@ pub fn write(client: &Client, record: &Record, mut rng: Rng, compacts: bool, is_
     use Write::*;
     let weights = [
         (50, Put),
-        (3, LargePut),
+        (8, LargePut),
         (20, Txn),
         (12, Delete),
         (2, DeleteRange),

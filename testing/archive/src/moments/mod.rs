@@ -136,6 +136,7 @@ fn disturb(
         let expired = record.count(|key, is_deleted| is_deleted && key.starts_with(load::LEASED));
         Ok(expired > 0 && record.compactions() > 0)
     })?;
+    folder.wait_for("a second base", |timeline| timeline.bases > 1)?;
     control_plane.map_or(Ok(()), ControlPlane::stop).map(|()| user_added)
 }
 
