@@ -45,7 +45,7 @@ const CORES: [&str; 15] = [
 
 /// A crate may depend on crates of a lower rank, and cores may depend on each other. Every shipped crate must
 /// be listed here. Crates that are not shipped may depend on all of them.
-const RANKS: [(&str, u32); 33] = [
+const RANKS: [(&str, u32); 34] = [
     ("golang", 0),
     ("proto", 0),
     ("disk", 0),
