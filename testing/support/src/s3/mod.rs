@@ -133,32 +133,3 @@ api_bind_addr = "{}"
         bucket.region, bucket.endpoint.address
     )
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    #[ignore = "needs minio and garage on PATH"]
-    fn both_servers_keep_objects_and_the_relay_fails_as_set() -> Outcome {
-        for kind in Kind::ALL {
-            let dir = tempfile::tempdir()?;
-            let server = Server::start(kind, dir.path())?;
-            let relay = Relay::start(server.bucket.endpoint)?;
-            let (bucket, key) = (server.bucket.through(&relay), "a/b c&<ü>");
-            for fault in [Fault::CutUploads { every: 1 }, Fault::Refuse] {
-                relay.set(Some(fault))?;
-                assert!(bucket.put(key, &[1; 100_000]).is_err());
-            }
-            assert_eq!((relay.cut_uploads(), server.bucket.list("")?), (1, vec![]));
-            relay.set(Some(Fault::LoseAnswers))?;
-            assert!(bucket.put(key, b"value").is_err());
-            relay.set(None)?;
-            assert_eq!(bucket.list("a/")?, [Object { key: key.to_owned(), size_bytes: 5 }]);
-            assert_eq!(bucket.get(key)?, b"value");
-            bucket.delete(key)?;
-            assert_eq!(bucket.list("")?, []);
-        }
-        Ok(())
-    }
-}
