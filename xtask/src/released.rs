@@ -17,7 +17,7 @@ use crate::{Command, Failure, help, programs, upstream};
 
 pub const COMMAND: Command = Command {
     name: "released",
-    about: "what worked with a released version still works [--newest] [--ours DIR]",
+    about: "what worked with a released version still works [--newest] [--ours DIR] [--build-only]",
     run: released,
 };
 
@@ -25,16 +25,20 @@ pub const COMMAND: Command = Command {
 const COMMITS: [&str; 2] = ["ad69959", "6675198"];
 
 fn released(arguments: &[String]) -> Result<(), Failure> {
-    let (mut commits, mut ours) = (&COMMITS[..], None);
+    let (mut commits, mut ours, mut builds_only) = (&COMMITS[..], None, false);
     let mut arguments = arguments.iter();
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
             "--newest" => commits = &COMMITS[COMMITS.len() - 1..],
+            "--build-only" => builds_only = true,
             "--ours" if arguments.len() > 0 => {
                 ours = arguments.next().map(std::path::absolute).transpose()?
             }
-            _ => return Err(Failure("the options are --newest and --ours DIR".to_owned())),
+            _ => return Err(Failure("the options are --newest, --ours DIR and --build-only".to_owned())),
         }
+    }
+    if builds_only {
+        return commits.iter().try_for_each(|commit| build(commit).map(drop));
     }
     let (ours, go) = (ours.map_or_else(shell::ours, Ok)?, upstream::built("etcd-3.7")?);
     for commit in commits {
