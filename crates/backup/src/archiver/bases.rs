@@ -69,7 +69,7 @@ pub(super) fn pending(context: &Context, timeline: Timeline, lists: &Lists) -> R
     Ok(copy.map(|copy| copy.blob))
 }
 
-pub(super) fn discard_pending(context: &Context) {
+fn discard_pending(context: &Context) {
     let dir = dir(context);
     for copy in Directory::new(&dir).list("", None).unwrap_or_default() {
         // Parts that stay behind cost only space.

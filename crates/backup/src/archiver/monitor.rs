@@ -51,7 +51,8 @@ fn keep_log(context: &Context, state: &State) -> Option<Backlog> {
         // The next checkpoint may never come on a full disk.
         server.purge_log();
     }
-    Some(backlog)
+    let tail_bytes = server.synced_log_end().map_or(0, |end| segment_bytes.saturating_sub(end.offset));
+    Some(Backlog { room_bytes: backlog.room_bytes.map(|bytes| bytes.saturating_add(tail_bytes)), ..backlog })
 }
 
 fn report(context: &Context, state: &State, backlog: Option<Backlog>, running: Duration) {

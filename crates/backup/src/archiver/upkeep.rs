@@ -33,7 +33,8 @@ pub(super) fn run(context: &Context) {
         let Ok(lists) = Lists::read(context, end.timeline) else { continue };
         match &mut upkeep {
             Some(upkeep) if upkeep.timeline == end.timeline => upkeep.round(context, lists),
-            _ => bases::discard_pending(context),
+            // A restarted member may write again soon, so its copy stays until another member has stored a base.
+            _ => drop(bases::pending(context, end.timeline, &lists)),
         }
     }
 }
