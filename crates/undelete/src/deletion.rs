@@ -112,7 +112,9 @@ impl Walk<'_> {
             (false, true) => {
                 "The archive is some seconds behind, and an older snapshot may reach further back"
             }
-            (false, false) => "For a snapshot from before the deletion, leave out --before-deletion",
+            (false, false) => {
+                "An older deletion is compacted: use the archive, or a snapshot from before it without --before-deletion"
+            }
         }
     }
 }

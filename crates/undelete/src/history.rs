@@ -113,7 +113,7 @@ impl Line {
             (Effect::Updated, Some((before, after))) => name_fields(before, after, &visible),
             (Effect::Updated, None) => match versions.map(|version| version.map(|it| &it.value)) {
                 [before, after] if before == after => "the same value".to_owned(),
-                [_, after] => format!("a new value of {} bytes", after.map_or(0, |value| value.len())),
+                _ => "a new value".to_owned(),
             },
         };
         let cells = [

@@ -73,8 +73,9 @@ static HISTORY: Command = Command {
 
 fn run(mut invocation: Invocation, read: fn(&Invocation) -> Result<Question, Exit>) -> Outcome {
     wait(async {
-        let session = Session::new(&mut invocation, &[]).await?;
+        let mut session = Session::new(&mut invocation, &[]).await?;
         let question = read(&invocation)?;
+        session.silence_retries();
         let client = session.client_to(session.endpoints()).await?;
         // The first call has the usual time limit, so that a wrong endpoint is reported soon.
         let probe =
