@@ -11,7 +11,7 @@ use crate::{Command, Failure};
 
 pub const COMMAND: Command = Command {
     name: "kubernetes",
-    about: "a real control plane on Go's etcd and on ours must do the same [--ha [--quick|--short] [--part NAME]…] [--fill-store [--short]] [--objects] [--page [--screenshot FILE]] [--measure [--short|--save]] [--next] [--no-encryption] [--matrix] [--upstream DIR] [--etcd PATH --etcdctl PATH] [--reference]",
+    about: "a real control plane on Go's etcd and on ours must do the same [--ha [--quick|--short] [--part NAME]…] [--fill-store [--short]] [--objects] [--undelete] [--page [--screenshot FILE]] [--measure [--short|--save]] [--next] [--no-encryption] [--matrix] [--upstream DIR] [--etcd PATH --etcdctl PATH] [--reference]",
     run: kubernetes,
 };
 
@@ -25,6 +25,8 @@ fn kubernetes(arguments: &[String]) -> Result<(), Failure> {
         "fill-store"
     } else if given("--objects") {
         "objects"
+    } else if given("--undelete") {
+        "undelete"
     } else if given("--measure") {
         "measure"
     } else if given("--page") {
@@ -48,6 +50,9 @@ fn kubernetes(arguments: &[String]) -> Result<(), Failure> {
         let ours = if given("--save") { Source::NewProfile.programs()? } else { shell::ours()? };
         default("--etcd", ours.join("etcd"));
         default("--etcdctl", ours.join("etcdctl"));
+        if given("--undelete") {
+            default("--etcdutl", ours.join("etcdutl"));
+        }
     }
     let mut run = shell::harness("kubernetes")?;
     run.args(&all);

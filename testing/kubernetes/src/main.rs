@@ -21,6 +21,7 @@ mod process;
 mod steps;
 mod threads;
 mod transcript;
+mod undelete;
 mod wait;
 
 use std::fs;
@@ -96,8 +97,8 @@ fn both(options: &Options, kubernetes: &Kubernetes, out: &Path) -> Outcome {
     };
     let reference = Builds { tested: go.clone(), reference: go.clone() };
     let mut reference_record = None;
-    // Go's etcdctl prints no YAML.
-    if !options.alone && !matches!(options.script(), Script::Objects) {
+    // Go's etcdctl prints no YAML, and Go's etcd writes no archive.
+    if !options.alone && !matches!(options.script(), Script::Objects | Script::Undelete) {
         println!("on Go's etcd");
         let (record, done) = once(Subject::Go, options, kubernetes, out, &reference, None)?;
         done?;
@@ -174,6 +175,11 @@ fn once(
         Script::Objects => {
             let mut bench = Bench::create(&folder, kubernetes, builds)?;
             let done = objects::all(&mut bench);
+            finish(&mut bench.transcript, done, &mut record)
+        }
+        Script::Undelete => {
+            let mut bench = Bench::create(&folder, kubernetes, builds)?;
+            let done = undelete::all(&mut bench);
             finish(&mut bench.transcript, done, &mut record)
         }
         Script::FillStore { depth } => {

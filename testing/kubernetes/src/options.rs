@@ -68,6 +68,8 @@ pub enum Script {
     Single { kill_rounds: usize, soak: Option<Duration> },
     /// One API server, with an object of every kind.
     Objects,
+    /// One control plane, on which the commands of `docs/undelete.md` are run.
+    Undelete,
     /// One control plane on a store that reaches its quota.
     FillStore { depth: Depth },
     /// One control plane on three members, seen through `etcdctl ui`.
@@ -99,7 +101,7 @@ pub struct Options {
     /// Its etcdctl; required unless --reference
     #[arg(long)]
     pub etcdctl: Option<PathBuf>,
-    /// The etcdutl that restores snapshots with --ha (default: Go's)
+    /// The etcdutl that restores snapshots with --ha (default: Go's), and reads the archive with --undelete
     #[arg(long)]
     pub etcdutl: Option<PathBuf>,
     /// Folder for transcripts, logs and data
@@ -120,6 +122,9 @@ pub struct Options {
     /// Compare `etcdctl get -w yaml` with kubectl, for every kind
     #[arg(long, group = "script", conflicts_with_all = ["quick", "short", "parts", "reference", "matrix"])]
     objects: bool,
+    /// Delete a namespace, and bring it back by the commands of docs/undelete.md; needs --etcdutl
+    #[arg(long, group = "script", requires = "etcdutl", conflicts_with_all = ["quick", "short", "parts", "reference", "matrix"])]
+    undelete: bool,
     /// Only compare the decoder with the samples in this folder, testdata/HEAD of the Go module k8s.io/api
     #[arg(long, exclusive = true)]
     pub samples: Option<PathBuf>,
@@ -163,7 +168,10 @@ impl Options {
                 .flat_map(|is_next| [true, false].map(|encrypts| Variant { is_next, encrypts }))
                 .collect()
         } else {
-            vec![Variant { is_next: self.next, encrypts: !(self.no_encryption || self.objects) }]
+            vec![Variant {
+                is_next: self.next,
+                encrypts: !(self.no_encryption || self.objects || self.undelete),
+            }]
         }
     }
 
@@ -175,6 +183,8 @@ impl Options {
         };
         if self.objects {
             Script::Objects
+        } else if self.undelete {
+            Script::Undelete
         } else if self.fill_store {
             Script::FillStore { depth }
         } else if self.page {

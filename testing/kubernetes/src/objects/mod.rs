@@ -28,6 +28,7 @@ pub fn all(bench: &mut Bench) -> Outcome {
     let created = create::every_kind(bench, &resources)?;
     encodings(bench)?;
     whole_store(bench, &resources, &created)?;
+    copy_of_namespace(bench)?;
     single_objects(bench)?;
     secret(bench)
 }
@@ -160,6 +161,24 @@ fn head(yaml: &str) -> Outcome<Value> {
         }
     }
     serde_saphyr::from_str(&lines).during("the identifying lines")
+}
+
+/// Checks that the API server accepts every kind as `archive get` prints it.
+fn copy_of_namespace(bench: &mut Bench) -> Outcome {
+    bench.transcript.step("kubectl creates a copy of the namespace from etcdctl archive get");
+    let printed = bench.etcd.ctl(&["archive", "get", "--namespace", NAMESPACE], None)?;
+    bench.transcript.remark(&printed.stderr);
+    let yaml = String::from_utf8_lossy(&printed.must("etcdctl archive get")?).into_owned();
+    let yaml = yaml.replace(&format!("name: {NAMESPACE}\n"), "name: copy\n");
+    let yaml = yaml.replace(&format!("\n  namespace: {NAMESPACE}\n"), "\n  namespace: copy\n");
+    let created = bench.kubectl(&["create", "--filename=-"], Some(yaml.as_bytes()))?;
+    bench.transcript.remark(&created.text());
+    bench.transcript.check_equal(
+        "each object is accepted",
+        if created.success { "" } else { &created.stderr },
+        "",
+    );
+    Ok(())
 }
 
 fn single_objects(bench: &mut Bench) -> Outcome {
