@@ -43,6 +43,7 @@ mod response;
 mod service;
 mod spans;
 
+pub use budget::memory_limit::memory_limit_bytes;
 pub use config::ApiConfig;
 pub use edge::{BindError, BoundAddress, Edge};
 pub use spans::TracingConfig;

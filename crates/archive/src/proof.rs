@@ -149,6 +149,15 @@ pub fn prove(
     Ok(stored)
 }
 
+/// Returns the bad verdicts on older bases that the last proof was the first to find.
+pub fn newly_failed(proofs: &[Stored<ProofName>]) -> impl Iterator<Item = &Stored<ProofName>> {
+    let began = proofs.last().and_then(|last| last.name.time.checked_sub(MILLISECOND).ok());
+    let (earlier, last_run) = proofs.split_at(proofs.partition_point(|proof| Some(proof.name.time) < began));
+    let was_known =
+        |base| earlier.iter().any(|proof| proof.name.base == base && !proof.name.verdict.is_good());
+    last_run.iter().filter(move |proof| Some(proof.name.time) == began && !was_known(proof.name.base))
+}
+
 /// Returns an estimate of the room that the next proof needs. The log can make the scratch file grow beyond it.
 pub fn scratch_bytes(archive: &Archive, timeline: Timeline) -> Result<u64, Error> {
     /// A database file grows in steps of up to 16 MiB, and keeps the pages of its last commits.

@@ -124,7 +124,7 @@ fn write_checked(
     size_bytes: u64,
     fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {
-    let room = Room::in_dir(disk::parent_of(path));
+    let room = Room::in_dir(&member.server, disk::parent_of(path));
     if !encoding.is_compressed && room.left_bytes() < size_bytes {
         return Err(io::ErrorKind::StorageFull.into());
     }
@@ -207,7 +207,11 @@ impl fmt::Display for CopyError {
             CopyError::Unsound => f.write_str("this member is damaged or being repaired"),
             CopyError::Server(error) => error.fmt(f),
             CopyError::NoRoom { dir } => {
-                write!(f, "no room for a copy in {}: 15 % of the disk must stay free", dir.display())
+                write!(
+                    f,
+                    "no room for a copy in {}: 15 % of the disk, and room for a defragmentation, must stay free",
+                    dir.display()
+                )
             }
             CopyError::Io { path, source } => write!(f, "write {}: {source}", path.display()),
         }

@@ -14,10 +14,12 @@ mod archiver;
 mod copy;
 mod member;
 mod metrics;
+mod own_disk;
 mod room;
 mod schedule;
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,6 +39,10 @@ const LAST_PIECE_WAIT: Duration = Duration::from_secs(2);
 pub struct Config {
     /// The bucket or `--archive-dir`.
     pub place: Option<Arc<dyn Blobs>>,
+    /// The path of the place, if that is a directory.
+    pub place_dir: Option<PathBuf>,
+    /// The memory that the process may use, or 0 if that is unknown.
+    pub memory_limit_bytes: u64,
     pub keys: Keys,
     pub snapshots: Option<SnapshotOptions>,
     /// Needs a `place`, and [`server::Config::archives_log`].
@@ -51,13 +57,17 @@ pub struct Backups {
 impl Backups {
     /// Logs where the data will go, and starts the threads that `config` needs. They work once the member has a leader.
     pub fn start(server: Server, config: Config, runtime: Handle) -> io::Result<Backups> {
-        let member = Arc::new(Member::new(server, config.keys, runtime));
-        let archive = config.place.clone().zip(config.archive);
+        let place = match (config.place, config.place_dir) {
+            (Some(place), Some(dir)) => Some(own_disk::guard(&server, place, dir)),
+            (place, _) => place,
+        };
+        let member = Arc::new(Member::new(server, config.keys, config.memory_limit_bytes, runtime));
+        let archive = place.clone().zip(config.archive);
         let archiver =
             archive.map(|(place, options)| Archiver::start(&member, place, options)).transpose()?;
         if let Some(options) = config.snapshots {
             let timelines = if archiver.is_some() { Timelines::Archive } else { Timelines::Listing };
-            schedule::start(&member, options, config.place, timelines)?;
+            schedule::start(&member, options, place, timelines)?;
         }
         Ok(Backups { member, archiver })
     }

@@ -15,17 +15,18 @@ const UNTIL_ENDED: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 pub struct Member {
     pub server: Server,
     pub keys: Keys,
+    pub memory_limit_bytes: u64,
     /// The archive's timeline for this life of the cluster. `None` without an archive, and until it is found.
     pub timeline: Mutex<Option<Timeline>>,
-    runtime: Handle,
+    pub runtime: Handle,
     is_stopped: Mutex<bool>,
     stopped: Condvar,
 }
 
 impl Member {
-    pub fn new(server: Server, keys: Keys, runtime: Handle) -> Member {
+    pub fn new(server: Server, keys: Keys, memory_limit_bytes: u64, runtime: Handle) -> Member {
         let (timeline, is_stopped, stopped) = Default::default();
-        Member { server, keys, timeline, runtime, is_stopped, stopped }
+        Member { server, keys, memory_limit_bytes, timeline, runtime, is_stopped, stopped }
     }
 
     pub fn stop(&self) {

@@ -33,14 +33,8 @@ impl ArchiveMetrics {
                 "sent_bytes_total",
                 "Bytes of pieces, marks and bases that this member has stored.",
             ),
-            gaps: counter(
-                "gaps_total",
-                "Timelines that this member began because its log did not reach back.",
-            ),
-            last_gap: gauge(
-                "last_gap_timestamp_seconds",
-                "When this member last began a timeline after a gap.",
-            ),
+            gaps: counter("gaps_total", "Gaps in the archive that this member has found."),
+            last_gap: gauge("last_gap_timestamp_seconds", "When this member last found a gap."),
             last_base: gauge("last_base_timestamp_seconds", "The time of the newest base; 0 without one."),
             last_verified: gauge(
                 "last_verified_timestamp_seconds",

@@ -8,6 +8,7 @@ use std::io::{self, Read, Write};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,16 +24,18 @@ const COPY_BYTES: u64 = 8 << 20;
 
 pub struct Directory {
     root: PathBuf,
+    has_written: AtomicBool,
 }
 
 impl Directory {
     /// Touches no file. The first write creates `root`.
     pub fn new(root: impl Into<PathBuf>) -> Directory {
-        Directory { root: root.into() }
+        Directory { root: root.into(), has_written: AtomicBool::new(false) }
     }
 
     /// Fills a file of its own, and then gives it the blob's name.
     fn write(&self, name: &str, fill: impl FnOnce(&mut File) -> io::Result<()>) -> Result<(), Error> {
+        self.check_mounted()?;
         let path = self.root.join(name);
         let dir = disk::parent_of(&path);
         let unfinished =
@@ -42,6 +45,7 @@ impl Directory {
             fill(&mut file)?;
             file.sync_data()?;
             fs::rename(&unfinished, &path)?;
+            self.has_written.store(true, Ordering::Relaxed);
             RealDisk.sync_dir(dir)
         });
         written.map_err(|error| {
@@ -51,6 +55,21 @@ impl Directory {
                 ..Error::of_file("write", &path, &error)
             })
         })
+    }
+
+    /// Fails if all that was written has vanished. Further files would land below the mount point of a missing volume.
+    fn check_mounted(&self) -> Result<(), Error> {
+        let is_empty = || match fs::read_dir(&self.root) {
+            Ok(mut entries) => entries.next().is_none(),
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        };
+        if self.has_written.load(Ordering::Relaxed) && is_empty() {
+            let text = format!(
+                "{self} has lost all its files: mount its volume again, or restart the member to begin anew there"
+            );
+            return Err(Error { kind: ErrorKind::Failed, text });
+        }
+        Ok(())
     }
 
     fn collect(&self, folder: &str, after: &str, found: &mut Vec<Blob>) -> Result<(), Error> {

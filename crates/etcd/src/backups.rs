@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use archive::options::Place;
 use backup::{Backups, Config};
 use server::{Condition, ConditionKind, Server};
 use tokio::runtime::Handle;
@@ -11,9 +12,14 @@ const UNTIL_RESTART: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 /// Returns `None` if no backup runs.
 pub fn start(settings: settings::Backups, server: &Server) -> Option<Backups> {
     let settings::Backups { place, keys, snapshots, archive, mut problems } = settings;
+    let place_dir = match &place {
+        Some(Place::Directory(dir)) => Some(dir.clone()),
+        Some(Place::Bucket(_)) | None => None,
+    };
     let place = place.and_then(|place| place.open().map_err(|error| problems.push(error.to_string())).ok());
     let archive = archive.filter(|_| place.is_some());
-    let config = Config { place, keys, snapshots, archive };
+    let config =
+        Config { place, place_dir, memory_limit_bytes: api::memory_limit_bytes(), keys, snapshots, archive };
     let archives = config.archive.is_some();
     let backups = (archives || config.snapshots.is_some())
         .then(|| Backups::start(server.clone(), config, Handle::current()))

@@ -10,18 +10,32 @@ const DEFAULT_BYTES_MIN: u64 = 256 << 20;
 type ReadFile<'a> = &'a dyn Fn(&Path) -> String;
 
 pub(super) fn default_budget_bytes() -> usize {
-    let read = |path: &Path| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
-    let rlimits = [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current);
-    budget_bytes(&read, rlimits).try_into().unwrap_or(usize::MAX)
+    budget_bytes(&read_file, rlimits()).try_into().unwrap_or(usize::MAX)
+}
+
+/// Returns the memory that this process may use, or 0 if that is unknown.
+pub fn memory_limit_bytes() -> u64 {
+    lowest_limit(&read_file, rlimits())
+}
+
+fn read_file(path: &Path) -> String {
+    String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
+}
+
+fn rlimits() -> [Option<u64>; 2] {
+    [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current)
 }
 
 /// Returns a quarter of the lowest limit, but at least [`DEFAULT_BYTES_MIN`].
 fn budget_bytes(read: ReadFile<'_>, rlimits: [Option<u64>; 2]) -> u64 {
+    (lowest_limit(read, rlimits) / 4).max(DEFAULT_BYTES_MIN)
+}
+
+fn lowest_limit(read: ReadFile<'_>, rlimits: [Option<u64>; 2]) -> u64 {
     let (mounts, groups) = (read("/proc/self/mountinfo".as_ref()), read("/proc/self/cgroup".as_ref()));
     let cgroups = mounts.lines().map(|mount| cgroup_limit(read, mount, &groups));
     // Without `/proc`, the physical memory is unknown and the minimum applies.
-    let lowest = cgroups.chain(rlimits).flatten().fold(physical_bytes(read).unwrap_or(0), u64::min);
-    (lowest / 4).max(DEFAULT_BYTES_MIN)
+    cgroups.chain(rlimits).flatten().fold(physical_bytes(read).unwrap_or(0), u64::min)
 }
 
 fn physical_bytes(read: ReadFile<'_>) -> Option<u64> {

@@ -4,7 +4,7 @@
 //! The rest is the main share, which lists get in order of arrival. A list holds no [`Room`] while it waits for
 //! one, so lists cannot deadlock.
 
-mod memory_limit;
+pub(crate) mod memory_limit;
 mod metrics;
 #[cfg(test)]
 mod tests;

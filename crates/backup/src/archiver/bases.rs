@@ -7,6 +7,8 @@ use std::time::Duration;
 use archive::{Archive, BaseName, Digest, Mark, MarkName, PieceName, Timeline};
 use blobs::{Blob, Blobs, Directory};
 use disk::{Disk, RealDisk};
+use jiff::SignedDuration;
+use raft::Index;
 
 use super::upkeep::Lists;
 use super::{Context, Failure, age, now};
@@ -27,26 +29,41 @@ pub fn is_outgrown(base_age: Duration, base_bytes: u64, log_bytes: u64) -> bool 
     base_age >= DAY || log_bytes >= LOG_BYTES_MIN.max(base_bytes.saturating_mul(LOG_PER_BASE))
 }
 
-/// Counts the bytes of the pieces since a base.
+/// Follows the pieces since a base: their size, and whether one is missing.
 #[derive(Default)]
 pub(super) struct Growth {
     base: Option<BaseName>,
     counted: Option<PieceName>,
-    log_bytes: u64,
+    reached: Index,
+    pub log_bytes: u64,
+    /// Nothing after a missing piece can be restored until another base follows.
+    pub has_hole: bool,
 }
 
 impl Growth {
-    pub fn since(&mut self, context: &Context, timeline: Timeline, base: BaseName) -> Result<u64, Failure> {
+    pub fn update(&mut self, context: &Context, timeline: Timeline, base: BaseName) -> Result<(), Failure> {
         if self.base != Some(base) {
-            let before_base = context.state.lock().end.map(|end| PieceName { time: base.time, ..end.piece });
-            *self = Growth { base: Some(base), counted: before_base, log_bytes: 0 };
+            let counted = context.state.lock().end.map(|end| PieceName { time: base.time, ..end.piece });
+            *self = Growth { base: Some(base), counted, reached: base.index, ..Growth::default() };
         }
-        for piece in context.archive.list(timeline, self.counted.as_ref())? {
-            if self.counted.replace(piece.name) != Some(piece.name) && piece.name.last.index > base.index {
-                self.log_bytes += piece.blob.size_bytes;
+        let mut added = context.archive.list(timeline, self.counted.as_ref())?;
+        added.retain(|piece| Some(piece.name) != self.counted && piece.name.last.index > base.index);
+        let (mut reached, mut skips) = (self.reached, false);
+        for piece in &added {
+            skips |= piece.name.first > reached.next();
+            reached = reached.max(piece.name.last.index);
+        }
+        // The pieces of two writers may be out of order, so only the whole list proves a hole.
+        if skips && !self.has_hole {
+            let spans = context.archive.catalog(timeline)?.spans();
+            if let Some(span) = spans.last().filter(|span| span.last_index < reached) {
+                self.has_hole = true;
+                context.note_gap(timeline, span.to, "a piece of the log is missing");
             }
         }
-        Ok(self.log_bytes)
+        self.log_bytes += added.iter().map(|piece| piece.blob.size_bytes).sum::<u64>();
+        (self.reached, self.counted) = (reached, added.last().map(|piece| piece.name).or(self.counted));
+        Ok(())
     }
 }
 
@@ -122,7 +139,14 @@ fn take_marked(context: &Context) -> Result<(Snapshot, Mark), Failure> {
     for _ in 0..MARK_ATTEMPTS {
         member.catch_up()?;
         let snapshot = Snapshot::take(member)?;
-        let (name, view) = (MarkName { time: now(), index: snapshot.applied.index }, member.server.view());
+        // With a late clock, a later state would pass for that of an earlier moment.
+        let after_end = context
+            .state
+            .lock()
+            .end
+            .and_then(|end| end.piece.time.checked_add(SignedDuration::from_millis(1)).ok());
+        let time = now().max(after_end.unwrap_or_default());
+        let (name, view) = (MarkName { time, index: snapshot.applied.index }, member.server.view());
         let compactions = storage::compactions(snapshot.reader.tx()).map_err(unsound)?;
         // Without any key, the hash covers the garbage that a compaction has yet to delete.
         let is_stable = view.key_count() > 0 || compactions.finished == compactions.scheduled;

@@ -33,7 +33,8 @@ pub(super) fn run(context: &Context) {
     loop {
         let began = Instant::now();
         let turn = match &mut role {
-            _ if !member.server.is_sound() => Ok(None),
+            Role::Search(_) if !member.server.is_sound() => Ok(None),
+            _ if !member.server.is_sound() => Ok(Some(Role::Search(Search::default()))),
             Role::Search(search) => search.turn(context),
             Role::Standby(standby) => standby.turn(context),
             Role::Writer(writer) => writer.turn(context),

@@ -102,8 +102,8 @@ struct State {
     written: Option<Timeline>,
     /// Why the last attempt to write or to watch the log failed.
     failure: Option<String>,
-    /// Whether the proof's scratch file is on the disk.
-    is_proving: bool,
+    /// The room that a running proof expects to take.
+    scratch_bytes: u64,
     /// Why this member could not finish its last proof.
     proof_failure: Option<String>,
     /// The newest verdict if it is bad, or why there will be none.
@@ -121,19 +121,22 @@ impl Context {
     /// Stamps what the member has applied by now.
     fn stamp(&self) -> Stamp {
         let (server, mut stamps) = (&self.member.server, self.stamps.lock());
-        let (committed, index) = (server.raft().committed(), server.raft().applied());
-        let is_current = server.raft().leader().is_some() && committed <= index.plus(stamps::CURRENT_WITHIN);
-        let (revision, time) = (server.view().revision(), now());
+        let (index, revision, time) = (server.raft().applied(), server.view().revision(), now());
         stamps.observe(time, index, revision);
-        if is_current {
-            stamps.confirm(time);
-        }
         Stamp { time, index, revision, since: time }
     }
 
     /// Returns whether this member still writes `timeline`.
     fn writes(&self, timeline: Timeline) -> bool {
         self.state.lock().written == Some(timeline) && self.member.check_stop().is_continue()
+    }
+
+    fn note_gap(&self, timeline: Timeline, from: Timestamp, cause: &str) {
+        self.metrics.gaps.inc();
+        self.metrics.last_gap.set(now().as_second());
+        let help =
+            "moments between that time and the next base cannot be restored; etcdutl archive ls names them";
+        tracing::warn!(%timeline, %from, help, "the archive has a gap, because {cause}");
     }
 
     fn note_end(&self, end: End) {
@@ -161,6 +164,7 @@ enum Failure {
     Copy(CopyError),
     Log(wal::Error),
     Server(server::Error),
+    Proof(proofs::Obstacle),
 }
 
 impl From<archive::Error> for Failure {
@@ -194,6 +198,7 @@ impl fmt::Display for Failure {
             Failure::Copy(error) => error.fmt(f),
             Failure::Log(error) => error.fmt(f),
             Failure::Server(error) => error.fmt(f),
+            Failure::Proof(obstacle) => obstacle.fmt(f),
         }
     }
 }

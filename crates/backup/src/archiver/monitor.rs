@@ -1,14 +1,17 @@
 //! The thread that never waits for the bucket: it stamps entries, bounds the kept log, and reports the lag.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use disk::{Disk, RealDisk};
+use disk::{Capacity, Disk, RealDisk};
 use proto::etcdserverpb::ArchiveStatus;
 use server::{Condition, ConditionKind};
+use tokio::task::JoinHandle;
 
 use super::backlog::{self, Backlog, Log};
 use super::stamp_file::StampFile;
-use super::{Context, PATIENCE, State, age};
+use super::{Context, PATIENCE, State, age, now};
+use crate::room;
 
 const STAMP_INTERVAL: Duration = Duration::from_millis(100);
 const STAMPS_PER_REPORT: u64 = 5;
@@ -18,12 +21,20 @@ const UNEXPLAINED_LAG_MIN: Duration = Duration::from_secs(30);
 
 const SUBJECT: &str = "log";
 
-pub(super) fn run(context: &Context) {
+pub(super) fn run(context: &Arc<Context>) {
+    let mut asking: Option<JoinHandle<()>> = None;
     let (member, started, mut file) = (&context.member, Instant::now(), StampFile::default());
     for tick in 0_u64.. {
         // The directory of a member that is being repaired must stay as the repair left it.
         if !member.server.is_repairing() {
             context.stamp();
+            let follows = member.server.raft().leader().is_some() && member.check_stop().is_continue();
+            if follows
+                && context.stamps.lock().follow(now())
+                && asking.as_ref().is_none_or(JoinHandle::is_finished)
+            {
+                asking = Some(member.runtime.spawn(ask_quorum(context.clone())));
+            }
             file.save(member, &context.stamps);
         }
         if tick.is_multiple_of(STAMPS_PER_REPORT) {
@@ -37,6 +48,15 @@ pub(super) fn run(context: &Context) {
     }
 }
 
+/// Confirms that this member's stamps are on time, by a linearizable read.
+async fn ask_quorum(context: Arc<Context>) {
+    let asked = now();
+    if context.member.server.linearizable_view().await.is_ok() {
+        context.stamp();
+        context.stamps.lock().confirm(asked);
+    }
+}
+
 /// Returns `None` if the log's directory cannot be read.
 fn keep_log(context: &Context, state: &State) -> Option<Backlog> {
     let (server, dir) = (&context.member.server, context.member.server.config().wal_dir());
@@ -44,7 +64,10 @@ fn keep_log(context: &Context, state: &State) -> Option<Backlog> {
     let segment_bytes = wal::Options::default().segment_bytes;
     let log = Log { segments: &segments, segment_bytes, segments_max: server.config().max_wals };
     // When the disk gets full, the proof's scratch file goes first.
-    let disk = RealDisk.capacity(&dir).filter(|_| !state.is_proving);
+    let is_shared = state.scratch_bytes > 0 && room::is_same_disk(&dir, &server.config().data_dir);
+    let freed_bytes = if is_shared { state.scratch_bytes } else { 0 };
+    let disk =
+        RealDisk.capacity(&dir).map(|disk| Capacity { free_bytes: disk.free_bytes + freed_bytes, ..disk });
     let backlog = backlog::decide(&log, state.needed, context.options.backlog_bytes, disk);
     server.keep_log_from(backlog.kept_from);
     if backlog.room_bytes.is_none() && server.is_sound() {

@@ -12,7 +12,7 @@ use super::log::{Role, Turn};
 use super::own_log::{self, Relation};
 use super::standby::Standby;
 use super::writer::Writer;
-use super::{Context, End, Failure, PATIENCE, now};
+use super::{Context, End, Failure, PATIENCE};
 
 /// How long a timeline that moves, but ends before this member's log begins, delays a new one. It is either this
 /// cluster's, with a writer that is catching up, or that of a quieter cluster with the same id.
@@ -69,7 +69,7 @@ impl Search {
         }
         let Some(writer) = Writer::begin(context)? else { return Ok(None) };
         if let Some(before) = waiting.beyond.iter().max_by_key(|end| end.piece.time) {
-            note_gap(context, before);
+            context.note_gap(before.timeline, before.piece.time, "no member's log reaches back to its end");
         }
         Ok(Some(Role::Writer(Box::new(writer))))
     }
@@ -85,17 +85,6 @@ impl Waiting {
         self.moved.elapsed() >= PATIENCE * interval + own_turn
             || self.began.elapsed() >= CATCH_UP_WAIT_MAX.max(PATIENCE * interval) + own_turn
     }
-}
-
-fn note_gap(context: &Context, before: &End) {
-    context.metrics.gaps.inc();
-    context.metrics.last_gap.set(now().as_second());
-    tracing::warn!(
-        timeline = %before.timeline,
-        ended = %before.piece.time,
-        help = "moments between its end and the next base cannot be restored; etcdutl archive ls names them",
-        "the archive has a gap, because no member's log reaches back to its end"
-    );
 }
 
 /// Returns the ends of the `chosen` timelines that have this cluster's id, and how each relates to this member's log.

@@ -3,12 +3,15 @@
 use std::collections::VecDeque;
 
 use archive::Stamp;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use mvcc::Revision;
 use raft::Index;
 
-/// A member with more unapplied entries than this is catching up, so its stamps are late.
-pub const CURRENT_WITHIN: u64 = 5_000;
+/// After a longer break, such as an election or a pause of the process, only a quorum can say that a member is current.
+const BREAK_MAX: SignedDuration = SignedDuration::from_millis(500);
+
+/// A follower does not know how far it lags, so it asks a quorum this often in any case.
+const QUORUM_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
 
 /// Five hours of writes, in 5 MB. Above it every second stamp is dropped.
 const STAMPS_MAX: usize = 180_000;
@@ -21,12 +24,14 @@ pub struct Stamps {
     newest: Index,
     /// When the last stamp was last known to be the cluster's newest state.
     confirmed: Timestamp,
+    /// When a quorum last said so.
+    confirmed_by_quorum: Timestamp,
 }
 
 impl Stamps {
     pub fn restore(list: Vec<Stamp>) -> Stamps {
         let (newest, confirmed) = list.last().map(|last| (last.index, last.time)).unwrap_or_default();
-        Stamps { list: list.into(), newest, confirmed }
+        Stamps { list: list.into(), newest, confirmed, confirmed_by_quorum: Timestamp::UNIX_EPOCH }
     }
 
     /// Adds a stamp if entries were applied since the last one.
@@ -42,8 +47,22 @@ impl Stamps {
         }
     }
 
+    /// Notes that the member has applied and stamped all that its cluster had committed at `time`.
     pub fn confirm(&mut self, time: Timestamp) {
-        self.confirmed = time;
+        self.confirmed_by_quorum = time;
+        // A time in the future was taken before the clock was set back.
+        if !is_within(self.confirmed, time, BREAK_MAX) {
+            self.confirmed = time;
+        }
+    }
+
+    /// Notes that the member follows a leader at `time`. Returns whether a quorum should confirm that it is current.
+    pub fn follow(&mut self, time: Timestamp) -> bool {
+        let is_unbroken = is_within(time, self.confirmed, BREAK_MAX);
+        if is_unbroken && is_within(time, self.confirmed_by_quorum, QUORUM_INTERVAL + BREAK_MAX + BREAK_MAX) {
+            self.confirmed = time;
+        }
+        !is_unbroken || !is_within(time, self.confirmed_by_quorum, QUORUM_INTERVAL)
     }
 
     pub fn count(&self) -> usize {
@@ -60,6 +79,11 @@ impl Stamps {
     pub fn forget_before(&mut self, index: Index) {
         self.list.drain(..self.list.partition_point(|stamp| stamp.index < index));
     }
+}
+
+/// Returns whether `later` is at most `limit` after `earlier`, and not before it.
+fn is_within(later: Timestamp, earlier: Timestamp, limit: SignedDuration) -> bool {
+    (SignedDuration::ZERO..=limit).contains(&later.duration_since(earlier))
 }
 
 #[cfg(test)]
@@ -88,6 +112,20 @@ mod tests {
         assert_eq!(seconds(&stamps.between(Index(5), Index(9))), [(2, 9, 8), (9, 10, 9)]);
         stamps.forget_before(Index(8));
         assert_eq!(seconds(&stamps.between(Index::ZERO, Index(8))), [(2, 9, 8)]);
+    }
+
+    #[test]
+    fn a_member_that_was_paused_is_not_current_just_because_it_has_a_leader() {
+        let (mut stamps, at) = (Stamps::default(), |millis| Timestamp::from_millisecond(millis).unwrap());
+        stamps.confirm(at(1000));
+        assert!(!stamps.follow(at(1100)));
+        assert!(stamps.follow(at(4000)), "a quorum is needed");
+        stamps.observe(at(4100), Index(5), Revision::FIRST);
+        stamps.confirm(at(4050));
+        assert!(!stamps.follow(at(4200)));
+        stamps.observe(at(4300), Index(6), Revision::FIRST);
+        let since: Vec<_> = stamps.between(Index::ZERO, Index::MAX).iter().map(|stamp| stamp.since).collect();
+        assert_eq!(since, [at(1100), at(4200)]);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use archive::proof::ProofName;
-use archive::{BaseName, Stored, Timeline, retention};
+use archive::{BaseName, Encoding, Stored, Timeline, retention};
 use server::{Condition, ConditionKind};
 
 use super::bases::{self, Growth};
@@ -53,7 +53,21 @@ impl Lists {
         };
         context.metrics.last_base.set(lists.bases.last().map_or(0, |base| base.name.time.as_second()));
         proofs::show(context, &lists.proofs);
+        warn_of_lost_recipient(context, &lists);
         Ok(lists)
+    }
+}
+
+/// Raises a condition if this member would continue an encrypted archive in the clear.
+fn warn_of_lost_recipient(context: &Context, lists: &Lists) {
+    const SUBJECT: &str = "recipient";
+    let is_encrypted = lists.bases.last().is_some_and(|base| Encoding::split(&base.blob.name).1.is_encrypted);
+    if is_encrypted && !context.archive.keys.encrypts() {
+        let help = "set the same ETCD_ARCHIVE_RECIPIENT on all members. If encryption is off on purpose, this ends with the next base";
+        let message = "the archive is encrypted, but this member has no recipient";
+        context.member.report(Condition::new(ConditionKind::Archive, message, help).about(SUBJECT));
+    } else {
+        context.member.server.conditions().end(ConditionKind::Archive, SUBJECT);
     }
 }
 
@@ -61,6 +75,8 @@ impl Lists {
 struct Upkeep {
     timeline: Timeline,
     growth: Growth,
+    /// Whether a finished copy waits for its upload.
+    is_uploading: bool,
     last_mark: Instant,
     last_retention: Option<Instant>,
     retries: [Retry; Step::ALL.len()],
@@ -69,7 +85,7 @@ struct Upkeep {
 impl Upkeep {
     fn new(timeline: Timeline) -> Upkeep {
         let (growth, last_retention, retries) = Default::default();
-        Upkeep { timeline, growth, last_mark: Instant::now(), last_retention, retries }
+        Upkeep { timeline, growth, is_uploading: false, last_mark: Instant::now(), last_retention, retries }
     }
 
     fn round(&mut self, context: &Context, mut lists: Lists) {
@@ -93,7 +109,7 @@ impl Upkeep {
                 Err(_) if !context.writes(self.timeline) => {}
                 Err(failure) => {
                     // A copy or a replay is costly to repeat, but an upload resumes where it broke off.
-                    if step != Step::Base || !matches!(failure, Failure::Archive(_)) {
+                    if step != Step::Base || !self.is_uploading {
                         self.retries[step as usize].postpone(INTERVALS_PER_ROUND * context.options.interval);
                     }
                     step.report(context, &failure, &lists);
@@ -103,11 +119,13 @@ impl Upkeep {
     }
 
     fn add_base(&mut self, context: &Context, lists: &mut Lists) -> Result<(), Failure> {
+        self.is_uploading = false;
         let pending = match bases::pending(context, self.timeline, lists)? {
             Some(pending) => pending,
             None if self.is_base_due(context, lists)? => bases::copy(context, self.timeline)?,
             None => return Ok(()),
         };
+        self.is_uploading = true;
         bases::upload(context, self.timeline, pending)?;
         self.last_retention = None;
         *lists = Lists::read(context, self.timeline)?;
@@ -116,8 +134,10 @@ impl Upkeep {
 
     fn is_base_due(&mut self, context: &Context, lists: &Lists) -> Result<bool, Failure> {
         let Some(newest) = lists.bases.last() else { return Ok(true) };
-        let log_bytes = self.growth.since(context, self.timeline, newest.name)?;
+        self.growth.update(context, self.timeline, newest.name)?;
+        let Growth { log_bytes, has_hole, .. } = self.growth;
         Ok(bases::is_outgrown(age(newest.name.time), newest.blob.size_bytes, log_bytes)
+            || has_hole
             || proofs::wants_base(lists))
     }
 

@@ -123,7 +123,8 @@ impl Writer {
         };
         let Some((end, _)) = older.iter().find(is_written) else { return Ok(None) };
         tracing::info!(timeline = %end.timeline, "another member writes the archive, in an older timeline");
-        self.discard_timeline(context)?;
+        // A bucket may forbid deletes. Users never see a timeline without a base.
+        self.discard_timeline(context).ok();
         Ok(Some(Role::Standby(Standby::relieved(context, *end))))
     }
 
@@ -143,7 +144,8 @@ impl Writer {
 
     /// Stores the entries that the member has applied by now.
     fn write_pieces(&mut self, context: &Context) -> Result<Result<(), Lost>, Failure> {
-        let is_confirmed = context.member.catch_up().is_ok();
+        let asked = now();
+        let confirmed = context.member.catch_up().ok().map(|()| asked);
         let target = context.stamp();
         loop {
             if let Err(Lost) = self.read_up_to(context, target)? {
@@ -151,7 +153,7 @@ impl Writer {
             }
             let (is_full, last) = (self.cutter.is_full(), self.cutter.last_index().min(target.index));
             let stamps = context.stamps.lock().between(self.cutter.cut_at(), last);
-            self.unsent = self.cutter.cut(target, &stamps, is_confirmed.then_some(target.time));
+            self.unsent = self.cutter.cut(target, &stamps, confirmed);
             let has_more = is_full && last < target.index && self.unsent.is_some();
             self.send(context)?;
             if !has_more {

@@ -1,5 +1,6 @@
 //! Takes this member's snapshot of each slot, and applies the retention to `--snapshot-dir`.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::ops::ControlFlow;
 use std::sync::{Arc, mpsc};
@@ -14,6 +15,7 @@ use jiff::Timestamp;
 use super::health::Health;
 use super::{Context, Failure, Timelines};
 use crate::copy::{CopyError, Snapshot};
+use crate::room::{self, Space};
 
 /// Members copy one after the other, so that a majority of the disks stays free for the log.
 const TURN: Duration = Duration::from_secs(30);
@@ -50,6 +52,7 @@ impl Taker {
         // one that it replaces, before it can overtake that one's revision.
         let mut done = schedule.latest(Timestamp::now()).filter(|_| context.timelines == Timelines::Archive);
         loop {
+            self.give_room_back();
             let now = Timestamp::now();
             let next = schedule.after(now).unwrap_or(Timestamp::MAX);
             context.metrics.next.set(next.as_second());
@@ -71,6 +74,7 @@ impl Taker {
         loop {
             while !pause.is_zero() && context.options.schedule.latest(Timestamp::now()) == Some(slot) {
                 context.member.sleep(pause.min(SLEEP_MAX))?;
+                self.give_room_back();
                 pause = pause.saturating_sub(SLEEP_MAX);
             }
             let now = Timestamp::now();
@@ -136,11 +140,14 @@ impl Taker {
     /// Writes and checks the file, and gives it its name. Returns its size, which `name` lacks.
     fn write(&self, snapshot: Snapshot, name: &SnapshotName, listing: &Listing) -> Result<u64, Failure> {
         let (options, unnamed) = (&self.context.options, self.context.work_path("copy"));
+        let plain_bytes = snapshot.size_bytes();
         let written = snapshot.write_to(&self.context.member, &unnamed, name.encoding);
-        if matches!(written, Err(CopyError::NoRoom { .. })) && options.retention > 1 {
-            // The new snapshot would displace the oldest anyway, and may fit in its place.
-            let oldest = listing.outdated(&name.series, name.timeline, options.retention - 1);
-            self.dir.delete(&oldest.iter().map(|it| it.blob.name.clone()).collect::<Vec<_>>())?;
+        if matches!(written, Err(CopyError::NoRoom { .. })) {
+            let newest = listing
+                .of_series(&name.series, name.timeline)
+                .next_back()
+                .filter(|_| name.encoding.is_compressed);
+            self.make_room(listing, newest.map_or(plain_bytes, |newest| newest.blob.size_bytes));
         }
         written?;
         let size_bytes = fs::metadata(&unnamed).map_err(Error::io("measure", &unnamed))?.len();
@@ -149,6 +156,51 @@ impl Taker {
         named.map_err(Error::io("create", &path))?;
         tracing::info!(path = %path.display(), size = server::size(size_bytes), "saved a scheduled snapshot");
         Ok(size_bytes)
+    }
+
+    /// Deletes the oldest snapshot, if deleting old ones can make room for a new one of `size_bytes`.
+    fn make_room(&self, listing: &Listing, size_bytes: u64) {
+        let old = self.dispensable(listing);
+        let space = Space::of(&self.context.member.server, &self.context.options.dir);
+        if space.is_some_and(|space| space.allowed_bytes(total_bytes(&old)) >= size_bytes) {
+            self.delete_early(old.first().copied());
+        }
+    }
+
+    /// Deletes old snapshots while they take more of the member's own disk than backups may.
+    fn give_room_back(&self) {
+        let (server, dir) = (&self.context.member.server, &self.context.options.dir);
+        if !room::is_on_own_disk(server, dir)
+            || Space::of(server, dir).is_none_or(|space| space.spare_bytes() > 0)
+        {
+            return;
+        }
+        let listing = Listing::read(&self.dir).unwrap_or_default();
+        let mut old = &self.dispensable(&listing)[..];
+        while Space::of(server, dir)
+            .is_some_and(|space| space.allowed_bytes(total_bytes(old)) < total_bytes(old))
+        {
+            self.delete_early(old.split_off_first().copied());
+        }
+    }
+
+    /// Returns this series' snapshots, oldest first, without the newest of each timeline.
+    fn dispensable<'a>(&self, listing: &'a Listing) -> Vec<&'a archive::snapshots::Snapshot> {
+        let timelines: BTreeSet<Timeline> = listing.snapshots.iter().map(|it| it.name.timeline).collect();
+        let series = &self.context.options.name;
+        let mut old: Vec<_> =
+            timelines.into_iter().flat_map(|timeline| listing.outdated(series, timeline, 1)).collect();
+        old.sort_by_key(|it| it.name.time);
+        old
+    }
+
+    fn delete_early(&self, snapshot: Option<&archive::snapshots::Snapshot>) {
+        let Some(name) = snapshot.map(|snapshot| snapshot.blob.name.clone()) else { return };
+        // A failure shows when the next snapshot is written.
+        if self.dir.delete(std::slice::from_ref(&name)).is_ok() {
+            let help = "enlarge the disk, set --snapshot-compress, or move --snapshot-dir to another disk";
+            tracing::warn!(dir = %self.dir, name, help, "deleted an old snapshot, because its disk is short of room");
+        }
     }
 
     /// Renames the snapshots of the provisional timeline, which retention would otherwise keep for ever.
@@ -193,4 +245,8 @@ impl Taker {
             }
         }
     }
+}
+
+fn total_bytes(snapshots: &[&archive::snapshots::Snapshot]) -> u64 {
+    snapshots.iter().map(|snapshot| snapshot.blob.size_bytes).sum()
 }

@@ -42,7 +42,7 @@ impl Server {
         };
         let help = format!(
             "{effect}. Enlarge the disk, or remove other files from it (df -h {}), but none inside the data \
-             directory. To free room inside the database file: delete unneeded keys if there are any, and if no client needs \
+             directory, except old files in snapshots/. To free room inside the database file: delete unneeded keys if there are any, and if no client needs \
              old values, run etcdctl compaction with the revision that etcdctl endpoint status -w fields shows",
             dir.display()
         );

@@ -27,6 +27,10 @@ fn run(Invocation { flags, .. }: Invocation) -> Outcome {
     let timeline = choose(&catalogs, named, Moment::Newest, retention(&flags)?).map_err(failed)?.timeline;
     let dir = path(flags.bytes("scratch-dir"));
     let proof = with_progress(|run| proof::prove(&archive, timeline, &dir, run)).map_err(failed)?;
+    for older in proof::newly_failed(&archive.list(timeline, None).map_err(failed)?) {
+        let reason = escape_message(&ls::describe(&archive, older));
+        cobra::print_diagnostic(format!("Warning: the log after an older base is {reason}"));
+    }
     let description = ls::describe(&archive, &proof);
     let text = format!("timeline {timeline} is {}", escape_message(&description));
     let is_good = proof.name.verdict.is_good();
