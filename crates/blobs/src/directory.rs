@@ -198,6 +198,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn nothing_is_written_below_the_mount_point_of_a_missing_volume() {
+        let parent = tempfile::tempdir().unwrap();
+        let (root, away) = (parent.path().join("volume"), parent.path().join("away"));
+        let blobs = Directory::new(&root);
+        blobs.put("log/a", Bytes::new()).unwrap();
+        fs::rename(&root, &away).unwrap();
+        fs::create_dir(&root).unwrap();
+        assert!(blobs.put("log/b", Bytes::new()).unwrap_err().text.contains("mount its volume again"));
+        fs::rename(&away, &root).unwrap();
+        assert_eq!(blobs.put("log/b", Bytes::new()), Ok(()));
+    }
+
+    #[test]
     fn deleting_removes_only_our_old_unfinished_files() {
         let root = tempfile::tempdir().unwrap();
         let blobs = Directory::new(root.path());
