@@ -19,7 +19,7 @@ pub struct OwnLog(LogFollower);
 pub enum Relation {
     /// This member's log holds the entry, so it can continue the timeline.
     Held,
-    /// The log does not reach back to the entry.
+    /// The log does not reach back to the entry, or lacks the entries after it.
     Beyond,
     /// The timeline belongs to another cluster, or to another life of this one.
     Foreign,
@@ -55,12 +55,20 @@ pub(super) fn relation(
         return Ok(Relation::Unknown);
     }
     let Some(mut log) = OwnLog::open(server, last.index)? else { return Ok(Relation::Beyond) };
+    // A leader's snapshot may have replaced the entries after `last`. So the log must also reach the next request, in
+    // which the next piece can end, unless the log ends first.
+    let mut next = last.index;
     while let Some(Followed { entries, is_at_end }) = log.read(server)? {
-        match entries.first() {
-            Some(entry) if LastEntry::of(entry) == Some(last) => return Ok(Relation::Held),
-            Some(entry) if entry.index == last.index => return Ok(Relation::Foreign),
-            None if !is_at_end => {}
-            _ => break,
+        for entry in &entries {
+            match LastEntry::of(entry) {
+                _ if entry.index != next => return Ok(Relation::Beyond),
+                found if entry.index == last.index && found != Some(last) => return Ok(Relation::Foreign),
+                Some(_) if entry.index > last.index => return Ok(Relation::Held),
+                _ => next = next.next(),
+            }
+        }
+        if is_at_end {
+            return Ok(if next > last.index { Relation::Held } else { Relation::Beyond });
         }
     }
     Ok(Relation::Beyond)

@@ -148,16 +148,15 @@ impl Writer {
         let confirmed = context.member.catch_up().ok().map(|()| asked);
         let target = context.stamp();
         loop {
-            if let Err(Lost) = self.read_up_to(context, target)? {
-                return Ok(Err(Lost));
-            }
+            // The entries before a lost one are stored too. Otherwise the search would find this timeline again.
+            let read = self.read_up_to(context, target)?;
             let (is_full, last) = (self.cutter.is_full(), self.cutter.last_index().min(target.index));
             let stamps = context.stamps.lock().between(self.cutter.cut_at(), last);
             self.unsent = self.cutter.cut(target, &stamps, confirmed);
             let has_more = is_full && last < target.index && self.unsent.is_some();
             self.send(context)?;
-            if !has_more {
-                return Ok(Ok(()));
+            if !has_more || read.is_err() {
+                return Ok(read);
             }
         }
     }
