@@ -124,7 +124,7 @@ fn snapshot_retention(site: &Site) -> Outcome {
         ensure!(lost.is_empty(), "retention has deleted {lost:?}");
         own.retain(|name| !others.contains(name));
         seen.extend(own.clone());
-        let local = local_snapshots(&member)?;
+        let local = local_snapshots(&member);
         Ok(seen.len() > KEPT + 1
             && own.len() == KEPT
             && seen.iter().rev().take(KEPT).rev().eq(&own)
@@ -136,9 +136,10 @@ fn snapshot_retention(site: &Site) -> Outcome {
 }
 
 /// Counts the snapshots in the default of `--snapshot-dir`.
-fn local_snapshots(member: &Member) -> Outcome<usize> {
-    let files = fs::read_dir(member.data_dir.join("snapshots"))?.flatten();
-    Ok(files.filter(|file| file.file_name().display().to_string().starts_with(SERIES)).count())
+fn local_snapshots(member: &Member) -> usize {
+    // The first snapshot creates the directory.
+    let files = fs::read_dir(member.data_dir.join("snapshots")).into_iter().flatten().flatten();
+    files.filter(|file| file.file_name().display().to_string().starts_with(SERIES)).count()
 }
 
 /// The archive of a running cluster shrinks. That of its former life stays whole, until `prune` deletes exactly that.
