@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use fuzz::{Mutator, TARGETS, Target};
 
-/// An input that takes longer is reported like one that panics.
-const SLOW: Duration = Duration::from_secs(2);
+/// An input that takes more seconds is reported like one that panics. `--slow-seconds` sets it.
+static SLOW_SECS: AtomicU64 = AtomicU64::new(2);
 
 /// Counts panics on all threads, including those that a target does not join.
 static PANICS: AtomicU64 = AtomicU64::new(0);
@@ -46,6 +46,10 @@ fn run() -> Result<usize, String> {
         match argument.as_str() {
             "--seconds" => seconds = value()?.parse().map_err(|error| format!("--seconds: {error}"))?,
             "--seed" => seed = value()?.parse().map_err(|error| format!("--seed: {error}"))?,
+            "--slow-seconds" => {
+                let secs = value()?.parse().map_err(|error| format!("--slow-seconds: {error}"))?;
+                SLOW_SECS.store(secs, Ordering::Relaxed);
+            }
             "--target" => only = Some(value()?),
             "--write-seeds" => return write_seeds(Path::new(&value()?)),
             other => file = Some(PathBuf::from(other)),
@@ -69,13 +73,17 @@ fn run() -> Result<usize, String> {
     Ok(failures)
 }
 
+fn slow() -> Duration {
+    Duration::from_secs(SLOW_SECS.load(Ordering::Relaxed))
+}
+
 /// Runs one input. Returns the reason if it counts as a failure.
 fn fault(target: &Target, input: &[u8]) -> Option<&'static str> {
     let (began, panics) = (Instant::now(), PANICS.load(Ordering::SeqCst));
     if std::panic::catch_unwind(|| (target.run)(input)).is_err() || PANICS.load(Ordering::SeqCst) != panics {
         return Some("panicked");
     }
-    (began.elapsed() > SLOW).then_some("took too long")
+    (began.elapsed() > slow()).then_some("took too long")
 }
 
 /// Returns the number of targets that fail on `input`.
@@ -137,6 +145,6 @@ mod tests {
         assert_eq!(failures(|_| {}), 0);
         assert_eq!(failures(|_| panic!("on this thread")), 1);
         assert_eq!(failures(|_| drop(std::thread::spawn(|| panic!("on another thread")).join())), 1);
-        assert_eq!(failures(|_| std::thread::sleep(SLOW + Duration::from_millis(1))), 1);
+        assert_eq!(failures(|_| std::thread::sleep(slow() + Duration::from_millis(1))), 1);
     }
 }
