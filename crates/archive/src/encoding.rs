@@ -57,6 +57,22 @@ impl Keys {
         Ok(Keys { recipients, identity_file })
     }
 
+    /// Returns keys that encrypt in any case: without a recipient, for the identity's own public keys.
+    pub fn encrypting(self) -> Result<Keys, Error> {
+        if self.encrypts() {
+            return Ok(self);
+        }
+        let path = self.identity_file.clone().ok_or(Error::NoIdentity)?;
+        let derive = || {
+            let mut lines = Vec::new();
+            let identities = IdentityFile::from_buffer(BufReader::new(File::open(&path)?))?;
+            identities.write_recipients_file(&mut lines).map_err(io::Error::other)?;
+            Keys::new(&String::from_utf8_lossy(&lines).replace('\n', ","), self.identity_file)
+                .map_err(io::Error::other)
+        };
+        derive().map_err(Error::io("read the identity in", &path))
+    }
+
     pub fn encrypts(&self) -> bool {
         !self.recipients.is_empty()
     }

@@ -19,7 +19,8 @@ pub fn parse(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
         let time = time.and_then(|time| Timestamp::from_millisecond(time.as_millisecond()).ok());
         return time.ok_or_else(|| invalid(FORMS));
     }
-    let (civil, zone) = split_zone(text).ok_or_else(|| invalid("the zone is not known"))?;
+    let (civil, zone) =
+        split_zone(text).ok_or_else(|| invalid(&format!("the zone is not known; {FORMS}")))?;
     let zone = zone.unwrap_or_else(|| now.time_zone().clone());
     let civil = parse_civil(civil, now.timestamp().to_zoned_datetime(zone.clone()).datetime());
     let time = zone.to_ambiguous_timestamp(civil.ok_or_else(|| invalid(FORMS))?);

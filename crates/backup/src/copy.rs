@@ -15,7 +15,7 @@ use storage::Applied;
 use storage::snapshot::CHECKSUM_BYTES;
 
 use crate::member::Member;
-use crate::room::Room;
+use crate::room::{Room, Space};
 
 /// Ends the name of a copy that is not checked yet. Such a file is left by a crash, and may be deleted.
 pub const UNFINISHED: &str = ".unfinished";
@@ -39,6 +39,7 @@ pub enum CopyError {
     Server(server::Error),
     NoRoom {
         dir: PathBuf,
+        space: Option<Space>,
     },
     Io {
         path: PathBuf,
@@ -108,7 +109,7 @@ fn write_file(
     written.map_err(|source| {
         RealDisk.remove_file(unfinished).ok();
         if disk::is_full(&source) {
-            CopyError::NoRoom { dir: dir.to_path_buf() }
+            CopyError::no_room(member, dir)
         } else if member.check_stop().is_break() {
             CopyError::Server(server::Error::Stopped)
         } else {
@@ -201,17 +202,23 @@ impl Write for Output<'_> {
     }
 }
 
+impl CopyError {
+    pub fn no_room(member: &Member, dir: &Path) -> CopyError {
+        CopyError::NoRoom { dir: dir.to_path_buf(), space: Space::of(&member.server, dir) }
+    }
+}
+
 impl fmt::Display for CopyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             CopyError::Unsound => f.write_str("this member is damaged or being repaired"),
             CopyError::Server(error) => error.fmt(f),
-            CopyError::NoRoom { dir } => {
-                write!(
-                    f,
-                    "no room for a copy in {}: 15 % of the disk, and room for a defragmentation, must stay free",
-                    dir.display()
-                )
+            CopyError::NoRoom { dir, space } => {
+                write!(f, "no room for a copy in {}", dir.display())?;
+                space.map_or(Ok(()), |space| {
+                    let (free, kept) = (server::size(space.free_bytes()), server::size(space.kept_bytes()));
+                    write!(f, ": {free} are free, and {kept} must stay free for the kubelet, the log and a defragmentation")
+                })
             }
             CopyError::Io { path, source } => write!(f, "write {}: {source}", path.display()),
         }

@@ -44,9 +44,18 @@ impl Space {
         allowed.min(free_bytes.saturating_sub(self.needed_bytes))
     }
 
+    /// Returns how much must stay free without any exception.
+    pub fn kept_bytes(self) -> u64 {
+        reserved_bytes(self.disk).max(self.needed_bytes)
+    }
+
+    pub fn free_bytes(self) -> u64 {
+        self.disk.free_bytes
+    }
+
     /// Returns how much backups may take without any exception.
     pub fn spare_bytes(self) -> u64 {
-        self.disk.free_bytes.saturating_sub(reserved_bytes(self.disk).max(self.needed_bytes))
+        self.disk.free_bytes.saturating_sub(self.kept_bytes())
     }
 }
 

@@ -43,6 +43,9 @@ impl From<String> for LoadError {
     }
 }
 
+/// The variables that would turn backups on.
+const BACKUP_PLACES: [&str; 3] = ["ETCD_S3_BUCKET", "ETCD_ARCHIVE_DIR", "ETCD_SNAPSHOT_DIR"];
+
 /// Reads and validates the settings. `arguments` excludes the program's name.
 pub fn load(
     arguments: &[String],
@@ -73,6 +76,17 @@ pub fn load(
                 "loaded server configuration, other configuration command line flags and environment variables will be ignored if provided",
                 "path" => file
             );
+        }
+        if result.as_ref().is_ok_and(|settings| {
+            settings.backups().snapshots.is_none() && settings.backups().place.is_none()
+        }) {
+            for name in BACKUP_PLACES
+                .into_iter()
+                .filter(|name| variables.get(*name).is_some_and(|value| !value.is_empty()))
+            {
+                let help = "if this member should make backups, put the option into the configuration file";
+                note!(log, Warn, "backups are off, because the configuration file voids this variable", "variable" => name, "help" => help);
+            }
         }
         return result;
     }

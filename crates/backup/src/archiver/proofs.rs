@@ -184,7 +184,7 @@ fn check_memory(limit_bytes: u64, status: &str, meminfo: &str) -> Result<(), Obs
 fn prove_within_room(context: &Context, timeline: Timeline) -> Result<Stored<ProofName>, Failure> {
     let dir = scratch_dir(context);
     RealDisk.create_dir_all(&dir).map_err(archive::Error::io("create", &dir))?;
-    let no_room = || Failure::from(CopyError::NoRoom { dir: dir.clone() });
+    let no_room = || Failure::from(CopyError::no_room(&context.member, &dir));
     let (room, scratch_bytes) =
         (Room::in_dir(&context.member.server, &dir), proof::scratch_bytes(&context.archive, timeline)?);
     if room.left_bytes() < scratch_bytes {

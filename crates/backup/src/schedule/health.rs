@@ -107,8 +107,8 @@ impl Health {
                 "see this member's other conditions. It takes a snapshot only of current and intact data"
             }
             Failure::Copy(CopyError::NoRoom { .. }) => {
-                "free space there, set --snapshot-compress, or move --snapshot-dir to another disk. etcdctl \
-                 snapshot ls shows whether ended timelines take room"
+                "free space there, or move --snapshot-dir to another disk; --snapshot-compress makes the copy \
+                 smaller. etcdctl snapshot ls --snapshot-dir=DIR shows whether ended timelines take room"
             }
             Failure::Copy(CopyError::Io { .. }) | Failure::Files(_) => "fix what the error names",
         };

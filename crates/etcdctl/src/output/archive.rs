@@ -12,7 +12,9 @@ pub fn describe(archive: &ArchiveStatus) -> String {
 
 fn describe_in(archive: &ArchiveStatus, zone: &TimeZone) -> String {
     let local = |seconds| time(seconds).map(|time| time.to_zoned_datetime(zone.clone()));
-    let Some(end) = local(archive.end) else { return "this member has not reached it yet".to_owned() };
+    let Some(end) = local(archive.end) else {
+        return "this member has not found or begun its timeline yet".to_owned();
+    };
     let verified = local(archive.verified).map(|time| {
         let format = if time.date() == end.date() { "%H:%M" } else { "%H:%M on %F" };
         format!("verified at {}", time.strftime(format))

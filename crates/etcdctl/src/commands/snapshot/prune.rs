@@ -86,13 +86,20 @@ fn timeline(flags: &Flags, name: &str) -> Result<Option<Timeline>, Exit> {
     flags.changed(name).then(|| Timeline::parse(&flags.text(name)).ok_or_else(invalid)).transpose()
 }
 
-/// Fails if deleting `ended` would leave no later snapshot in the place.
+/// Fails if deleting `ended` would leave no later snapshot in the place. Those of an empty cluster that has replaced it
+/// do not count: their revisions are lower.
 fn require_successor(blobs: &dyn Blobs, listing: &Listing, ended: Timeline) -> Outcome {
-    let holds = |test: &dyn Fn(&Snapshot) -> bool| listing.snapshots.iter().any(test);
-    if holds(&|it| it.name.timeline == ended) && !holds(&|it| it.name.timeline > ended && it.is_whole()) {
+    let revision = |test: &dyn Fn(&Snapshot) -> bool| {
+        listing.snapshots.iter().filter(|it| test(it)).map(|it| it.name.position.revision).max()
+    };
+    if let Some(reached) = revision(&|it| it.name.timeline == ended)
+        && revision(&|it| it.name.timeline > ended && it.is_whole()) < Some(reached)
+    {
         let hint =
             format!("to keep only its newest snapshot, use --{TIMELINE}={ended} --snapshot-retention=1");
-        let text = format!("nothing was deleted: {blobs} holds no snapshot of a later timeline");
+        let text = format!(
+            "nothing was deleted: {blobs} holds no snapshot of a later timeline that reaches revision {reached}"
+        );
         return Err(Exit::error(text).with_hint(Some(hint)));
     }
     Ok(())

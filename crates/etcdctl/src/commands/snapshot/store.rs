@@ -40,6 +40,21 @@ pub fn run(mut invocation: Invocation, places: &Places) -> Outcome {
         remote => remote,
     };
 
+    if let Some((blobs, Ok(listing))) = &remote
+        && !keys.encrypts()
+        && !invocation.flags.changed(options::ARCHIVE_RECIPIENT.name)
+        && listing
+            .snapshots
+            .iter()
+            .max_by_key(|it| it.name.time)
+            .is_some_and(|it| it.name.encoding.is_encrypted)
+    {
+        let hint = "pass the members' --archive-recipient, or --archive-recipient= to upload in the clear";
+        return Err(
+            Exit::error(format!("the snapshots in {blobs} are encrypted")).with_hint(Some(hint.to_owned()))
+        );
+    }
+
     let file = scratch.0.join("snapshot.db");
     let source = download(&mut invocation, &file)?;
     let time = unused_time(&series, local.iter().chain(remote.iter().flat_map(|(_, listing)| listing)));

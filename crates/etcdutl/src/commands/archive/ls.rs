@@ -70,7 +70,10 @@ fn run(Invocation { flags, .. }: Invocation) -> Outcome {
         )
     } else if summaries.is_empty() && snapshots.is_empty() {
         let of = named.map(|timeline| format!(" of timeline {timeline}")).unwrap_or_default();
-        format!("{} holds no archive and no snapshots{of}.\n", escape_message(&archive.blobs.to_string()))
+        format!(
+            "{} holds no archive and no snapshots{of}. Is it the members' folder?\n",
+            escape_message(&archive.blobs.to_string())
+        )
     } else {
         let mut sections: Vec<String> = summaries.iter().map(Summary::to_text).collect();
         sections.extend((!snapshots.is_empty()).then(|| text_of(&snapshots)));

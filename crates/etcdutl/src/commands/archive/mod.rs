@@ -56,6 +56,28 @@ fn retention(flags: &Flags) -> Result<Duration, Exit> {
     Values::of_tool(flags).duration(&options::ARCHIVE_RETENTION, Duration::ZERO).map_err(Exit::bad_args)
 }
 
+/// Chooses a timeline for a command that only reads. Of several, it takes that of a restored cluster: the one that began
+/// after all others had ended, and has higher revisions than they.
+fn choose_current(
+    catalogs: &[archive::Catalog],
+    named: Option<Timeline>,
+    moment: archive::Moment,
+    retention: Duration,
+) -> Result<&archive::Catalog, Exit> {
+    let chosen = archive::choose(catalogs, named, moment, retention);
+    let (Err(ChoiceError::Several(fitting)), archive::Moment::Newest) = (&chosen, moment) else {
+        return chosen.map_err(failed);
+    };
+    let successor = fitting.split_last().filter(|((_, last), earlier)| {
+        earlier.iter().all(|(_, span)| span.to <= last.from && span.last_revision < last.first_revision)
+    });
+    let Some(((timeline, _), _)) = successor else { return chosen.map_err(failed) };
+    cobra::print_diagnostic(format!(
+        "Reading the newest timeline, {timeline}; --timeline chooses an earlier one."
+    ));
+    archive::choose(catalogs, Some(*timeline), moment, retention).map_err(failed)
+}
+
 /// Reads a flag that holds a time, if it is given.
 fn time(flags: &Flags, name: &str) -> Result<Option<Timestamp>, Exit> {
     let time = flags.changed(name).then(|| archive::time::parse(&flags.text(name), &ZonedDateTime::now()));
@@ -85,7 +107,10 @@ fn with_progress<T>(work: impl FnOnce(&mut Run<'_>) -> T) -> T {
 fn failed(error: impl Into<Error>) -> Exit {
     let error = error.into();
     let hint = match &error {
-        Error::NoIdentity | Error::WrongIdentity { .. } => {
+        Error::WrongIdentity { .. } => {
+            Some("that file's recipient was another one; pass --archive-identity FILE with its secret key")
+        }
+        Error::NoIdentity => {
             Some("pass --archive-identity FILE, with the secret key of the members' --archive-recipient")
         }
         Error::Choice(ChoiceError::Empty) => Some("check the bucket and its folder, or --archive-dir"),

@@ -63,7 +63,7 @@ fn run(flags: &Flags, question: &Question) -> Outcome {
 fn from_archive(flags: &Flags, question: &Question) -> Result<Answer, Exit> {
     let (named, retention, archive) = (timeline(flags)?, retention(flags)?, open(flags)?);
     let catalogs = archive.catalogs().map_err(failed)?;
-    let catalog = archive::choose(&catalogs, named, question.moment(), retention).map_err(failed)?;
+    let catalog = super::choose_current(&catalogs, named, question.moment(), retention)?;
     with_progress(|run| {
         let lookup = Lookup::new(&archive, catalog, question.scope.selectors(), scratch_path(), run);
         question.answer(&mut Archived(lookup.map_err(failed)?))

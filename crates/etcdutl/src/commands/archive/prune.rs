@@ -52,7 +52,10 @@ fn run(Invocation { flags, .. }: Invocation) -> Outcome {
             confirm(is_json.then_some(&report))?;
         }
         files.delete_all(&archive).map_err(failed)?;
-        ("deleted", "Deleted. The scheduled snapshots were kept.")
+        (
+            "deleted",
+            "Deleted. The scheduled snapshots were kept; etcdctl snapshot prune --delete-timeline deletes them.",
+        )
     };
     let json = Json::Object(vec![
         ("result", Json::text(result)),

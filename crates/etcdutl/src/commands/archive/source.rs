@@ -54,16 +54,17 @@ impl Source {
         if snapshot.is_some() && named.is_some() {
             return Err(Exit::bad_args("--snapshot and --timeline cannot be combined"));
         }
-        if let Some(file) =
-            snapshot.clone().filter(|file| file.exists() || flags.text("snapshot").contains('/'))
-        {
+        // `etcdctl snapshot ls` prints whole locations.
+        let text = flags.text("snapshot");
+        let stored_name = text.rsplit('/').next().filter(|_| text.starts_with("s3://")).unwrap_or(&text);
+        if let Some(file) = snapshot.clone().filter(|file| file.exists() || stored_name.contains('/')) {
             return Source::local(flags, file);
         }
         let archive = open(flags)?;
         let backups = Backups::list(&archive).map_err(failed)?;
         let (newest_revision, mut notes) = (backups.newest_revision(), Vec::new());
         let kind = match snapshot {
-            Some(_) => Kind::Stored { blobs: vec![find_blob(&archive, &flags.text("snapshot"))?], archive },
+            Some(_) => Kind::Stored { blobs: vec![find_blob(&archive, stored_name)?], archive },
             None => backups.choose(archive, named, moment, retention(flags)?, &mut notes)?,
         };
         Ok(Source { kind, newest_revision, notes })
@@ -139,6 +140,8 @@ impl Backups {
             Ok(catalog) => {
                 if moment == Moment::Newest && named.is_none() {
                     notes.extend(self.other_choices(catalog));
+                } else if named.is_none() {
+                    notes.extend(self.fuller_predecessor(catalog));
                 }
                 Ok(Kind::Timeline { archive, catalog: catalog.clone(), moment })
             }
@@ -153,6 +156,20 @@ impl Backups {
             }
             Err(error) => Err(failed(error)),
         }
+    }
+
+    /// Warns if `chosen` looks like an empty cluster that has replaced the wanted one.
+    fn fuller_predecessor(&self, chosen: &Catalog) -> Option<String> {
+        let earlier = self.catalogs.iter().filter(|it| it.timeline < chosen.timeline && !it.bases.is_empty());
+        let fuller = earlier
+            .max_by_key(|it| it.last_revision())
+            .filter(|it| it.last_revision() > chosen.last_revision())?;
+        Some(format!(
+            "This is timeline {}, which may be an empty cluster's. An earlier one reaches revision {}: --timeline {}",
+            chosen.timeline,
+            fuller.last_revision(),
+            fuller.timeline
+        ))
     }
 
     /// Names the backups that the user may have meant, when the newest moment of `chosen` was taken without asking.

@@ -1,11 +1,13 @@
 //! `archive verify`: runs the members' nightly proof by hand.
 
-use archive::{Moment, choose, proof};
+use archive::{Encoding, Moment, proof};
 use cobra::{Args, Command, Exit, Flag, Invocation, Outcome, print};
 use golang::json::Json;
 use top::escape_message;
 
-use super::{TIMELINE, failed, is_json, json_time, ls, open, retention, timeline, with_progress};
+use super::{
+    TIMELINE, choose_current, failed, is_json, json_time, ls, open, retention, timeline, with_progress,
+};
 use crate::commands::path;
 
 pub static VERIFY: Command = Command {
@@ -22,9 +24,14 @@ pub static VERIFY: Command = Command {
 };
 
 fn run(Invocation { flags, .. }: Invocation) -> Outcome {
-    let (is_json, named, archive) = (is_json(&flags)?, timeline(&flags)?, open(&flags)?);
+    let (is_json, named, mut archive) = (is_json(&flags)?, timeline(&flags)?, open(&flags)?);
     let catalogs = archive.catalogs().map_err(failed)?;
-    let timeline = choose(&catalogs, named, Moment::Newest, retention(&flags)?).map_err(failed)?.timeline;
+    let catalog = choose_current(&catalogs, named, Moment::Newest, retention(&flags)?)?;
+    let timeline = catalog.timeline;
+    // The proof stores a table with the names of keys.
+    if catalog.bases.last().is_some_and(|base| Encoding::split(&base.blob.name).1.is_encrypted) {
+        archive.keys = archive.keys.encrypting().map_err(failed)?;
+    }
     let dir = path(flags.bytes("scratch-dir"));
     let proof = with_progress(|run| proof::prove(&archive, timeline, &dir, run)).map_err(failed)?;
     for older in proof::newly_failed(&archive.list(timeline, None).map_err(failed)?) {
