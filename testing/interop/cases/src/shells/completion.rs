@@ -14,7 +14,7 @@ const LINES: &[(&str, &str)] = &[
     ("etcdctl --endpoints=https://a:1,https://b:2 --user root:x member l", "list"),
     ("etcdctl --password 'a b' --user= member l", "list"),
     ("etcdctl --user lease --debug member -w json r", "remove"),
-    ("etcdctl --dial-timeout $TERM snapshot ", "save"),
+    ("etcdctl --dial-timeout $TERM snapshot s", "save"),
     ("etcdctl get key --pref", "--prefix"),
     ("etcdctl member list --cac", "--cacert"),
     ("etcdctl --cacert c", "ca.crt"),
