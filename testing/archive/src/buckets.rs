@@ -108,8 +108,11 @@ fn full_backlog(site: &Site) -> Outcome {
     folder.relay.set(None)?;
     must_have_no_gap(&folder, kept.revision)?;
 
+    // Until the writer has failed again, it may still cut a piece with the next writes.
+    let status = || folder.etcdctl(&[&endpoint(&member), "endpoint", "status"]);
+    WAIT.until_ok(|| status()?.omits(BEHIND))?;
     folder.relay.set(Some(Fault::Refuse))?;
-    member.wait_for_log(BEHIND)?;
+    WAIT.until_ok(|| status()?.says(BEHIND))?;
     let needed = segments(wal)?.pop();
     let lost = client.put_some("lost", 3)?;
     (0..2).try_for_each(|_| fill_segment(wal, &client))?;
