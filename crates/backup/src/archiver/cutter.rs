@@ -54,7 +54,7 @@ impl Cutter {
     }
 
     /// Cuts a piece that ends in the last request at or before `target`, the stamp of this moment. `stamps` are those of
-    /// the piece's entries. `confirmed` is a time at which, by the word of a quorum, nothing after the target was committed.
+    /// the piece's entries. `confirmed` is a time at which, as a quorum has confirmed, nothing after the target was committed.
     ///
     /// Returns `None` if the piece would add neither entries nor time. A member that is cut off from its cluster must
     /// not claim that nothing has happened.

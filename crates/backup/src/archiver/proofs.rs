@@ -128,7 +128,7 @@ pub(super) fn run(context: &Context, timeline: Timeline) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Why a proof could cost the member its life.
+/// Why a proof is not begun: it could crash the member.
 #[derive(Debug)]
 pub(super) enum Obstacle {
     Memory { needed_bytes: u64, free_bytes: u64 },

@@ -107,9 +107,9 @@ fn with_progress<T>(work: impl FnOnce(&mut Run<'_>) -> T) -> T {
 fn failed(error: impl Into<Error>) -> Exit {
     let error = error.into();
     let hint = match &error {
-        Error::WrongIdentity { .. } => {
-            Some("that file's recipient was another one; pass --archive-identity FILE with its secret key")
-        }
+        Error::WrongIdentity { .. } => Some(
+            "the file was encrypted for another recipient; pass that one's secret key as --archive-identity",
+        ),
         Error::NoIdentity => {
             Some("pass --archive-identity FILE, with the secret key of the members' --archive-recipient")
         }
