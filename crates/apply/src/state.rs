@@ -5,8 +5,8 @@ use bytes::Bytes;
 use lease::{Checkpoint, GrantError, LeaseId, Lessor, Record as LeaseRecord};
 use membership::{Attributes, Cluster, DowngradeRecord, MemberId, Version};
 use mvcc::{
-    Answer, Change, Committed, CompactionPlan, DeleteRange, KeyRange, MvccError, OpResult, PrevKv, Revision,
-    SourceError, Store, TxnResult, View,
+    Answer, Change, Committed, CompactionPlan, DeleteRange, MvccError, OpResult, Revision, SourceError,
+    Store, TxnResult, View,
 };
 use proto::etcdserverpb::{
     AlarmRequest, LeaseCheckpointRequest, LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, RequestOp,
@@ -235,16 +235,14 @@ impl State {
     /// Adds a transaction's changes to the effects, and moves keys between leases.
     fn record_commit(&mut self, lessor: &mut Lessor, committed: Committed) {
         for change in committed.lease_changes {
-            match change.new {
-                None => {
-                    lessor.detach(&change.key);
-                }
-                Some(id) => {
-                    // The transaction verified any lease that the put names. A lease kept through
-                    // `ignore_lease` was not verified and may be missing.
-                    let attached = lessor.attach(id, &change.key);
-                    assert!(attached.is_ok() || change.old == change.new, "lease {id:?} is gone");
-                }
+            if let Some(old) = change.old.filter(|_| change.old != change.new) {
+                lessor.detach(old, &change.key);
+            }
+            if let Some(id) = change.new {
+                // The transaction verified any lease that the put names. A lease kept through
+                // `ignore_lease` was not verified and may be missing.
+                let attached = lessor.attach(id, &change.key);
+                assert!(attached.is_ok() || change.old == change.new, "lease {id:?} is gone");
             }
         }
         self.effects.changes.extend(committed.changes);
@@ -292,10 +290,7 @@ impl State {
         assert_eq!(lessor.len() + 1, leases_before, "revoking {id} must remove one lease");
         let deletes = keys.len() as u64;
         let mut txn = self.store.begin();
-        for key in keys {
-            let delete = DeleteRange { keys: KeyRange::One(key), prev_kv: PrevKv::Unwanted };
-            txn.delete_range(&delete).map_err(ApplyError::from)?;
-        }
+        keys.iter().for_each(|key| txn.delete_revoked(key));
         let committed = txn.commit();
         let revision = committed.revision;
         self.record_commit(lessor, committed);

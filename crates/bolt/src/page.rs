@@ -384,6 +384,16 @@ impl Pages {
         Ok(self.mapping.bytes(offset, (1 + overflow as usize) * page_size))
     }
 
+    /// Starts reading the overflow pages of page `id` from the disk, if it has any.
+    pub fn prefetch_overflow(&self, id: u64) {
+        // The page is not checked yet, so its length may be wrong.
+        const BYTES_MAX: u64 = 4 << 20;
+        let (page_size, len) = (u64::from(self.page_size), self.span(id).map_or(0, <[u8]>::len) as u64);
+        if len > page_size {
+            self.mapping.prefetch((id + 1) * page_size..id * page_size + len.min(BYTES_MAX));
+        }
+    }
+
     /// Prefetches the header and the first elements of page `id`, if the file has that page.
     pub fn prefetch_header(&self, id: u64) {
         if id < self.high_water {

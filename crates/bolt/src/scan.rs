@@ -119,7 +119,8 @@ impl<'tx> Bucket<'tx> {
         Ok(Scan { leaf, index: first_index(&leaf, from)?, leaves, ahead })
     }
 
-    /// Starts reading the leaves that cover `keys`, without waiting for them.
+    /// Reads the leaves that cover `keys` in parallel. Waits for their first pages, which say how long they are, but not
+    /// for their overflow pages.
     pub fn prefetch<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> Result<()> {
         let (_, LeafIds { pages, path, depth, .. }) = LeafIds::seek(self, b"")?;
         let Some((root, _)) = path.first() else { return Ok(()) };
@@ -129,7 +130,10 @@ impl<'tx> Bucket<'tx> {
                 Ok(branch.child(branch.child_index(key)?).id)
             })
         };
-        prefetch(pages, keys.into_iter().map(leaf_of).collect::<Result<_>>()?);
+        let mut leaves: Vec<u64> = keys.into_iter().map(leaf_of).collect::<Result<_>>()?;
+        leaves.dedup();
+        prefetch(pages, leaves.clone());
+        leaves.into_iter().for_each(|id| pages.prefetch_overflow(id));
         Ok(())
     }
 }

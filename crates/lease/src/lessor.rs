@@ -148,8 +148,6 @@ enum Role {
 pub struct Lessor {
     config: Config,
     leases: BTreeMap<LeaseId, Lease>,
-    /// The lease of each attached key. Invariant: `keys[k] == id` exactly if `leases[id].keys` has `k`.
-    keys: BTreeMap<Bytes, LeaseId>,
     role: Role,
     counters: Counters,
 }
@@ -166,13 +164,7 @@ impl Lessor {
         if let CheckpointPolicy::Every(interval) = config.checkpoint_policy {
             assert!(!interval.is_zero(), "a checkpoint interval of zero would never end");
         }
-        Lessor {
-            config,
-            leases: BTreeMap::new(),
-            keys: BTreeMap::new(),
-            role: Role::Secondary,
-            counters: Counters::default(),
-        }
+        Lessor { config, leases: BTreeMap::new(), role: Role::Secondary, counters: Counters::default() }
     }
 
     /// Creates a non-primary lessor from the records of the `lease` bucket. The caller then attaches the
@@ -223,10 +215,6 @@ impl Lessor {
     /// When there is no such lease.
     pub fn revoke(&mut self, id: LeaseId) -> Result<Vec<Bytes>, LeaseNotFound> {
         let lease = self.leases.remove(&id).ok_or(LeaseNotFound { id })?;
-        for key in &lease.keys {
-            let owner = self.keys.remove(key);
-            assert_eq!(owner, Some(id), "a key of lease {id} was indexed under another");
-        }
         if let Role::Primary { schedule, .. } = &mut self.role {
             schedule.remove(id);
         }
@@ -234,40 +222,21 @@ impl Lessor {
         Ok(lease.keys.into_iter().collect())
     }
 
-    /// Attaches a key to a lease, detaching it from its previous lease.
+    /// Attaches a key to a lease. The caller detaches it from its previous lease, which the key's record names.
     ///
     /// # Errors
-    /// When there is no such lease. The key keeps its previous lease.
+    /// When there is no such lease.
     pub fn attach(&mut self, id: LeaseId, key: &[u8]) -> Result<(), LeaseNotFound> {
         let lease = self.leases.get_mut(&id).ok_or(LeaseNotFound { id })?;
-        let owner = self.keys.get_mut(key);
-        if owner.as_deref() == Some(&id) {
-            return Ok(());
-        }
         // Copy the key. A slice of the caller's large buffer would keep that buffer alive as long as the
         // lease.
-        let key = Bytes::copy_from_slice(key);
-        match owner {
-            Some(owner) => {
-                lease.keys.insert(key.clone());
-                let old = std::mem::replace(owner, id);
-                let old_lease = self.leases.get_mut(&old).expect("the owner of a key is a lease");
-                assert!(old_lease.keys.remove(&key), "lease {old} did not hold the key indexed under it");
-            }
-            None => {
-                lease.keys.insert(key.clone());
-                self.keys.insert(key, id);
-            }
-        }
+        lease.keys.insert(Bytes::copy_from_slice(key));
         Ok(())
     }
 
-    /// Detaches a key after a delete or a put without a lease. Returns the lease that it was attached to.
-    pub fn detach(&mut self, key: &[u8]) -> Option<LeaseId> {
-        let id = self.keys.remove(key)?;
-        let lease = self.leases.get_mut(&id).expect("the owner of a key is a lease");
-        assert!(lease.keys.remove(key), "lease {id} did not hold the key indexed under it");
-        Some(id)
+    /// Detaches a key from a lease. Returns `false` if it was not attached: a restored key may name a missing lease.
+    pub fn detach(&mut self, id: LeaseId, key: &[u8]) -> bool {
+        self.leases.get_mut(&id).is_some_and(|lease| lease.keys.remove(key))
     }
 
     /// Applies a checkpoint of a lease's remaining TTL. Zero clears the checkpoint, so that the full TTL
@@ -287,12 +256,6 @@ impl Lessor {
     #[must_use]
     pub fn contains(&self, id: LeaseId) -> bool {
         self.leases.contains_key(&id)
-    }
-
-    /// Returns the lease that a key is attached to.
-    #[must_use]
-    pub fn lease_of(&self, key: &[u8]) -> Option<LeaseId> {
-        self.keys.get(key).copied()
     }
 
     /// Returns a lease's keys in ascending order, or no keys if the lease does not exist.
@@ -473,13 +436,8 @@ impl Lessor {
         Some(schedule)
     }
 
-    /// Checks the invariants between leases, keys and schedule; for tests.
+    /// Checks the invariants of the schedule; for tests.
     pub fn check(&self) {
-        let held: usize = self.leases.values().map(|lease| lease.keys.len()).sum();
-        assert_eq!(held, self.keys.len(), "every attached key is indexed once in both directions");
-        for (key, id) in &self.keys {
-            assert!(self.leases[id].keys.contains(key), "lease {id} does not hold {key:?}");
-        }
         if let Role::Primary { schedule, .. } = &self.role {
             schedule.check();
         }

@@ -6,7 +6,7 @@
 
 use std::sync::{Arc, Weak};
 
-use crate::hash::{KvHash, SomeExist, hash_up_to};
+use crate::hash::{Kept, KvHash, SomeExist};
 use crate::index::KeyIndex;
 use crate::revision::{RECORD_KEY_LEN, RecordKey, Revision, RevisionPair};
 use crate::source::SourceError;
@@ -62,11 +62,14 @@ impl CompactionPlan {
         compact_revision_to_bytes(self.revision)
     }
 
-    /// Hashes the records up to the compact revision as they were before the compaction, like etcd (see
+    /// Selects the records up to the compact revision as they were before the compaction, like etcd (see
     /// [`crate::CompactionHashes`]). `view` must still contain the garbage: load it after the compaction is
     /// published and before the first delete. `pause` is called after each small step, and may sleep.
-    pub fn hash(&self, view: &View, pause: &mut dyn FnMut()) -> Result<KvHash, SourceError> {
-        hash_up_to(view, &self.index, self.previous, self.revision, SomeExist::LiveOrDeletedThen, pause)
+    pub fn begin_hash(&self, view: Arc<View>, pause: &mut dyn FnMut()) -> CompactionHash {
+        let records = view.without_index();
+        drop(view);
+        let kept = Kept::at(&self.index, self.previous, self.revision, SomeExist::LiveOrDeletedThen, pause);
+        CompactionHash { kept, records }
     }
 
     /// Lists the garbage. This takes 16 bytes of memory per record and about 50 ms per million keys.
@@ -77,6 +80,18 @@ impl CompactionPlan {
     /// Works like [`CompactionPlan::into_job`], and calls `pause` after each small step.
     pub fn into_job_with(self, pause: &mut dyn FnMut()) -> CompactionJob {
         CompactionJob { revision: self.revision, garbage: self.index.garbage(self.revision, pause), done: 0 }
+    }
+}
+
+/// The reading part of a compaction's hash. It may take minutes, so it holds no copy of the index.
+pub struct CompactionHash {
+    kept: Kept,
+    records: View,
+}
+
+impl CompactionHash {
+    pub fn finish(self, pause: &mut dyn FnMut()) -> Result<KvHash, SourceError> {
+        self.kept.hash(&self.records, pause)
     }
 }
 

@@ -51,7 +51,8 @@ pub fn hash_kv(view: &View, at: ReadAt) -> Result<KvHash, MvccError> {
 /// Works like [`hash_kv`], and calls `pause` after each small step.
 pub fn hash_kv_with(view: &View, at: ReadAt, pause: &mut dyn FnMut()) -> Result<KvHash, MvccError> {
     let revision = view.reader().resolve(at)?;
-    Ok(hash_up_to(view, &view.index, view.compact_revision(), revision, SomeExist::Live, pause)?)
+    let kept = Kept::at(&view.index, view.compact_revision(), revision, SomeExist::Live, pause);
+    Ok(kept.hash(view, pause)?)
 }
 
 /// A hash skips old records only if some key exists at its revision. Etcd defines "exists" in two ways.
@@ -62,34 +63,6 @@ pub(crate) enum SomeExist {
     /// Compat: a key deleted at exactly this revision counts too, so every revision has such a key. Source:
     /// `Compact` in the same file.
     LiveOrDeletedThen,
-}
-
-/// Hashes the records up to `revision`. `index` selects them, and `view` supplies their bytes. `pause` is
-/// called for each key and each record.
-pub(crate) fn hash_up_to(
-    view: &View,
-    index: &KeyIndex,
-    compact_revision: Option<Revision>,
-    revision: Revision,
-    some_exist: SomeExist,
-    pause: &mut dyn FnMut(),
-) -> Result<KvHash, SourceError> {
-    let mut kept = Kept::at(index, compact_revision, revision, pause);
-    kept.some_exist |= some_exist == SomeExist::LiveOrDeletedThen && kept.some_deleted;
-    let mut checksum = Checksum::default();
-    checksum.write(KEY_BUCKET);
-    view.scan_records(RevisionPair::default(), &mut |key, value| {
-        if key.revision.main > revision {
-            return ControlFlow::Break(());
-        }
-        pause();
-        if kept.counts(key) {
-            checksum.write(&key.to_bytes());
-            checksum.write(value);
-        }
-        ControlFlow::Continue(())
-    })?;
-    Ok(KvHash { hash: checksum.sum(), revision, compact_revision })
 }
 
 /// The hashes of the latest compactions. They serve `HashKV` and peer requests for exactly these revisions,
@@ -122,28 +95,32 @@ impl CompactionHashes {
     }
 }
 
-struct Kept {
+/// The records that a hash covers, as selected from the index.
+pub(crate) struct Kept {
+    revision: Revision,
     compact_revision: Option<Revision>,
     /// Whether any key exists at the hashed revision.
     some_exist: bool,
-    /// Whether the hashed revision deleted a key.
-    some_deleted: bool,
     /// The records visible at the hashed revision that are at or before the compact revision, sorted.
     old: Vec<RevisionPair>,
 }
 
 impl Kept {
-    fn at(
+    /// Calls `pause` for each key.
+    pub(crate) fn at(
         index: &KeyIndex,
         compact_revision: Option<Revision>,
         revision: Revision,
+        some_exist: SomeExist,
         pause: &mut dyn FnMut(),
     ) -> Kept {
-        let mut kept = Kept { compact_revision, some_exist: false, some_deleted: false, old: Vec::new() };
+        let mut kept = Kept { revision, compact_revision, some_exist: false, old: Vec::new() };
         index.walk(&KeyRange::all(), &mut |_, entry| {
             pause();
             match entry.at(revision) {
-                Some(found) if found.is_tombstone() => kept.some_deleted |= found.main() == revision,
+                Some(found) if found.is_tombstone() => {
+                    kept.some_exist |= some_exist == SomeExist::LiveOrDeletedThen && found.main() == revision;
+                }
                 Some(found) => {
                     kept.some_exist = true;
                     if Some(found.main()) <= compact_revision {
@@ -156,6 +133,24 @@ impl Kept {
         });
         kept.old.sort_unstable();
         kept
+    }
+
+    /// Reads the records' bytes from `view`. Calls `pause` for each record.
+    pub(crate) fn hash(&self, view: &View, pause: &mut dyn FnMut()) -> Result<KvHash, SourceError> {
+        let mut checksum = Checksum::default();
+        checksum.write(KEY_BUCKET);
+        view.scan_records(RevisionPair::default(), &mut |key, value| {
+            if key.revision.main > self.revision {
+                return ControlFlow::Break(());
+            }
+            pause();
+            if self.counts(key) {
+                checksum.write(&key.to_bytes());
+                checksum.write(value);
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(KvHash { hash: checksum.sum(), revision: self.revision, compact_revision: self.compact_revision })
     }
 
     fn counts(&self, key: RecordKey) -> bool {

@@ -31,8 +31,8 @@ mod write_txn;
 pub use change::{Change, ChangeKind, Committed, LeaseChange};
 pub use chunk::{Chunk, PendingRecord};
 pub use compaction::{
-    CompactionJob, CompactionPlan, FINISHED_COMPACT_REVISION_KEY, SCHEDULED_COMPACT_REVISION_KEY,
-    compact_revision_from_bytes, compact_revision_to_bytes,
+    CompactionHash, CompactionJob, CompactionPlan, FINISHED_COMPACT_REVISION_KEY,
+    SCHEDULED_COMPACT_REVISION_KEY, compact_revision_from_bytes, compact_revision_to_bytes,
 };
 pub use error::MvccError;
 pub use hash::{Checksum, CompactionHashes, KEY_BUCKET, KvHash, hash_kv, hash_kv_with};

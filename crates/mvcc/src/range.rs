@@ -303,16 +303,24 @@ struct Selected<'a> {
 
 impl<'a> Reader<'a> {
     pub fn range(&self, query: &RangeQuery) -> Result<RangeResult, MvccError> {
+        let mut result = self.page(query)?;
+        if query.want != Want::Count && result.count == query.selects_at_most() {
+            result.count = self.index.count(&query.keys, self.resolve(query.at)?);
+        }
+        Ok(result)
+    }
+
+    /// Works like [`Reader::range`], but stops counting at [`RangeQuery::selects_at_most`]. At a past revision, counting
+    /// the rest visits every part of the range that has changed since.
+    pub fn page(&self, query: &RangeQuery) -> Result<RangeResult, MvccError> {
         let at = self.resolve(query.at)?;
         let mut result = self.empty_result();
         if query.want == Want::Count {
             result.count = self.index.count(&query.keys, at);
             return Ok(result);
         }
-        let fetch = query.selects_at_most();
-        let mut selected = self.select(&query.keys, at, fetch);
-        result.count =
-            if selected.len() < fetch { selected.len() } else { self.index.count(&query.keys, at) };
+        let mut selected = self.select(&query.keys, at, query.selects_at_most());
+        result.count = selected.len();
         if !query.filters.is_empty() {
             selected.retain(|one| query.filters.keep(one.modification));
         }

@@ -32,7 +32,7 @@ enum State {
 }
 
 pub struct StreamChunk {
-    /// Its `count`, `more` and `revision` describe this read only. `last` has those of the whole stream.
+    /// Only its records are meant for the client. `last` has the `count`, `more` and `revision` of the whole stream.
     pub result: RangeResult,
     /// Totals of the stream. Only the last chunk has them.
     pub last: Option<LastChunk>,
@@ -64,7 +64,9 @@ impl RangeStream {
     /// Returns the next chunk, or `None` after the last one. Only the last chunk can be empty.
     pub fn next_chunk(&mut self, view: &View) -> Result<Option<StreamChunk>, MvccError> {
         let Some(query) = self.next_query() else { return Ok(None) };
-        let result = view.range(&query)?;
+        // Only the last chunk carries a count. One that ends the range has counted all of its rest anyway.
+        let result =
+            if self.chunk_len == self.left { view.range(&query)? } else { view.reader().page(&query)? };
         let revision = *self.revision.get_or_insert(result.revision);
         if self.query.want == Want::Count {
             self.state = State::Finished;

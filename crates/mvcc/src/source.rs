@@ -41,6 +41,9 @@ pub trait RecordSource: Send + Sync {
         revisions.iter().map(|at| self.find(&at.to_bytes(), &mut hint)).collect()
     }
 
+    /// Announces that the puts at `revisions` will be looked up soon. The source may read them from the disk in parallel.
+    fn read_ahead(&self, _revisions: &[RevisionPair]) {}
+
     /// Returns the bytes of a reference that this source returned.
     fn bytes(&self, at: FileRef) -> &[u8];
 

@@ -93,6 +93,27 @@ impl View {
         Ok(found.map(|found| Bytes::copy_from_slice(self.source.bytes(found))))
     }
 
+    /// Announces calls of [`View::record`], so that their reads from the disk overlap.
+    pub fn read_ahead(&self, mut revisions: Vec<RevisionPair>) {
+        revisions.retain(|at| !self.pending.holds(*at));
+        if !revisions.is_empty() {
+            self.source.read_ahead(&revisions);
+        }
+    }
+
+    /// Reads the records of live `keys` into the page cache.
+    pub fn warm(&self, keys: &[Bytes]) -> Result<(), MvccError> {
+        let live = keys.iter().filter_map(|key| self.index.get(key)?.live_at(self.revision));
+        let revisions: Vec<_> = live.map(|put| put.revision()).collect();
+        Ok(self.reader().find_all(revisions.into_iter()).map(drop)?)
+    }
+
+    /// Returns a view that can only scan the records. Holding it keeps no replaced part of the index in memory.
+    pub(crate) fn without_index(&self) -> View {
+        let (pending, source) = (self.pending.clone(), self.source.clone());
+        View { index: KeyIndex::default(), pending, source, ..*self }
+    }
+
     /// Returns the key's encoded record just before revision `before`, for `prev_kv`. Returns `None` if the
     /// key did not exist then or that revision is compacted.
     pub fn previous(&self, key: &[u8], before: Revision) -> Result<Option<Bytes>, MvccError> {

@@ -61,9 +61,17 @@ impl<'s> WriteTxn<'s> {
         };
         let keys = self.live_keys(&delete.keys);
         for key in &keys {
-            self.delete(key)?;
+            let lease = self.lease_of(self.store.index.get(key).map(|entry| *entry.latest()))?;
+            self.delete(key, lease);
         }
         Ok(DeleteRangeResult { revision: self.revision(), deleted: keys.len(), prev_kvs })
+    }
+
+    /// Deletes a key whose lease is revoked, if the key exists. Reads no record, and reports no [`LeaseChange`].
+    pub fn delete_revoked(&mut self, key: &[u8]) {
+        if self.store.index.get(key).is_some_and(|entry| entry.is_live()) {
+            self.delete(key, None);
+        }
     }
 
     pub fn txn(
@@ -170,11 +178,10 @@ impl<'s> WriteTxn<'s> {
     }
 
     /// Deletes a key that exists.
-    fn delete(&mut self, key: &[u8]) -> Result<(), SourceError> {
+    fn delete(&mut self, key: &[u8], old_lease: Option<LeaseId>) {
         let at = self.next_pair();
         let entry = self.store.index.get(key);
         let previous = entry.and_then(|entry| entry.live_at(self.store.revision)).map(Modification::revision);
-        let old_lease = self.lease_of(entry.map(|entry| *entry.latest()))?;
         let tombstone = self.store.writer.tombstone(key, at.main);
         self.store.index.push(key, Modification::tombstone(at).with_size(tombstone.stored.len()));
         let key = key_in(&tombstone.event, key.len());
@@ -182,7 +189,6 @@ impl<'s> WriteTxn<'s> {
         self.store.open.push(PendingRecord { key: RecordKey::tombstone(at), value: tombstone.stored });
         let kind = ChangeKind::Delete;
         self.changes.push(Change { revision: at, key, kv: tombstone.event, kind, previous });
-        Ok(())
     }
 
     fn next_pair(&self) -> RevisionPair {

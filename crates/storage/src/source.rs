@@ -13,6 +13,9 @@ use crate::schema::Bucket;
 /// How much of a record is prefetched. The processor detects the sequential read of a longer one by itself.
 const PREFETCH_BYTES: u32 = 2048;
 
+/// A smaller file is taken to be in the page cache, where reading ahead would only cost system calls.
+const READ_AHEAD_FILE_BYTES_MIN: u64 = 512 << 20;
+
 /// Keeps its read transaction open, and with it every page that the transaction sees.
 ///
 /// Lookups rely on recent checks of the pages, so a long-lived owner must expire those: see [`bolt::CheckExpiry`].
@@ -65,9 +68,18 @@ impl RecordSource for FileSource {
 
     fn find_puts(&self, revisions: &[RevisionPair]) -> Result<Vec<Option<FileRef>>, SourceError> {
         let Some(bucket) = self.bucket() else { return Ok(vec![None; revisions.len()]) };
+        self.read_ahead(revisions);
         let keys: Vec<_> = revisions.iter().map(|at| at.to_bytes()).collect();
         let found = bucket.find_sorted(&keys).map_err(unreadable)?;
         Ok(found.into_iter().map(|value| value.map(file_ref)).collect())
+    }
+
+    fn read_ahead(&self, revisions: &[RevisionPair]) {
+        if let Some(bucket) = self.bucket().filter(|_| self.tx.size() >= READ_AHEAD_FILE_BYTES_MIN) {
+            let keys: Vec<_> = revisions.iter().map(|at| at.to_bytes()).collect();
+            // The lookups report any damage.
+            bucket.prefetch(keys.iter().map(|key| &key[..])).ok();
+        }
     }
 
     fn prefetch(&self, at: FileRef) {

@@ -52,25 +52,24 @@ fn revoke_returns_the_keys_in_order_and_forgets_them() {
         lessor.attach(A, &key(k)).unwrap();
     }
     assert_eq!(lessor.revoke(A), Ok(vec![key("a"), key("b"), key("c")]));
-    assert_eq!(lessor.lease_of(b"a"), None);
+    assert_eq!(lessor.keys(A).count(), 0);
     assert_eq!(lessor.revoke(A), Err(LeaseNotFound { id: A }));
     assert_eq!(lessor.attach(A, &key("a")), Err(LeaseNotFound { id: A }));
     lessor.check();
 }
 
 #[test]
-fn a_put_with_another_lease_moves_the_key() {
+fn a_key_moves_to_another_lease() {
     // Kubernetes' master leases: each refresh brings a new lease and the old one simply expires. If the
     // key stayed on the old one, the live key would be deleted with it.
     let mut lessor = lessor();
     lessor.grant(A, 15).unwrap();
     lessor.grant(B, 15).unwrap();
     lessor.attach(A, &key("masterlease")).unwrap();
+    assert!(lessor.detach(A, b"masterlease"));
     lessor.attach(B, &key("masterlease")).unwrap();
-    assert_eq!(lessor.lease_of(b"masterlease"), Some(B));
     assert_eq!(lessor.revoke(A), Ok(vec![]));
-    assert_eq!(lessor.detach(b"masterlease"), Some(B));
-    assert_eq!(lessor.detach(b"masterlease"), None);
+    assert_eq!([A, B, B].map(|id| lessor.detach(id, b"masterlease")), [false, true, false]);
     assert_eq!(lessor.revoke(B), Ok(vec![]));
     lessor.check();
 }
@@ -90,7 +89,7 @@ fn a_failed_attach_leaves_the_key_where_it_was() {
     lessor.grant(A, 15).unwrap();
     lessor.attach(A, &key("k")).unwrap();
     assert_eq!(lessor.attach(B, &key("k")), Err(LeaseNotFound { id: B }));
-    assert_eq!(lessor.lease_of(b"k"), Some(A));
+    assert_eq!(lessor.revoke(A), Ok(vec![key("k")]));
     lessor.check();
 }
 
@@ -327,12 +326,13 @@ proptest! {
                 Op::Attach(id, k) => {
                     let attached = lessor.attach(LeaseId(id), &[k]).is_ok();
                     prop_assert_eq!(attached, model.contains_key(&id));
-                    if attached {
-                        owners.insert(k, id);
+                    if attached && let Some(old) = owners.insert(k, id).filter(|old| *old != id) {
+                        prop_assert!(lessor.detach(LeaseId(old), &[k]));
                     }
                 }
                 Op::Detach(k) => {
-                    prop_assert_eq!(lessor.detach(&[k]).map(|id| id.0), owners.remove(&k));
+                    let owner = owners.remove(&k);
+                    prop_assert_eq!(lessor.detach(LeaseId(owner.unwrap_or(1)), &[k]), owner.is_some());
                 }
                 Op::Promote => {
                     lessor.promote(at(now), Duration::from_secs(1));
@@ -363,7 +363,8 @@ proptest! {
                 prop_assert_eq!(left, expect);
             }
             for k in 0..8 {
-                prop_assert_eq!(lessor.lease_of(&[k]).map(|id| id.0), owners.get(&k).copied());
+                let holders = (1..6).filter(|id| lessor.keys(LeaseId(*id)).any(|key| key[0] == k));
+                prop_assert_eq!(holders.collect::<Vec<_>>(), Vec::from_iter(owners.get(&k).copied()));
             }
             lessor.check();
             for id in lessor.expired(at(now)) {

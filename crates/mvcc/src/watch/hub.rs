@@ -320,7 +320,7 @@ impl Core {
         // The first revision with an unreadable previous value.
         let mut unreadable = None;
         let mut sequence = hub.ring.read().next();
-        let mut events = Vec::new();
+        let mut matched = Vec::new();
         let mut last = self.revision;
         for change in changes {
             let revision = change.revision.main;
@@ -331,14 +331,21 @@ impl Core {
             last = revision;
             let event = EventRef { revision, sequence };
             let Some(wanted) = self.match_watchers(change, event) else { continue };
-            // Read the previous value now, because a compaction could delete it before the event is sent.
-            let previous = previous_of(view, change, wanted.prev_kv).unwrap_or_else(|error| {
-                unreadable.get_or_insert((revision, error));
-                None
-            });
-            events.push(EncodedEvent::encode(change, previous.as_deref()));
+            matched.push((change, wanted.prev_kv));
             sequence += 1;
         }
+        view.read_ahead(
+            matched.iter().filter_map(|(change, prev_kv)| change.previous.filter(|_| *prev_kv)).collect(),
+        );
+        let encode = |(change, prev_kv): (&Change, bool)| {
+            // Read the previous value now, because a compaction could delete it before the event is sent.
+            let previous = previous_of(view, change, prev_kv).unwrap_or_else(|error| {
+                unreadable.get_or_insert((change.revision.main, error));
+                None
+            });
+            EncodedEvent::encode(change, previous.as_deref())
+        };
+        let mut events: Vec<_> = matched.into_iter().map(encode).collect();
         assert!(last <= view.revision(), "change {last} is not in the view of {}", view.revision());
         if !events.is_empty() {
             let mut ring = hub.ring.write();

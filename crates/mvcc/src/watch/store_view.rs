@@ -18,6 +18,7 @@ pub trait StoreView {
         wanted: &mut dyn FnMut(&[u8]) -> bool,
     ) -> Result<History, MvccError>;
     fn record(&self, at: RevisionPair) -> Result<Option<Bytes>, MvccError>;
+    fn read_ahead(&self, _revisions: Vec<RevisionPair>) {}
 }
 
 impl StoreView for View {
@@ -41,6 +42,10 @@ impl StoreView for View {
     fn record(&self, at: RevisionPair) -> Result<Option<Bytes>, MvccError> {
         View::record(self, at)
     }
+
+    fn read_ahead(&self, revisions: Vec<RevisionPair>) {
+        View::read_ahead(self, revisions);
+    }
 }
 
 impl<V: StoreView + ?Sized> StoreView for Arc<V> {
@@ -63,5 +68,9 @@ impl<V: StoreView + ?Sized> StoreView for Arc<V> {
 
     fn record(&self, at: RevisionPair) -> Result<Option<Bytes>, MvccError> {
         V::record(self, at)
+    }
+
+    fn read_ahead(&self, revisions: Vec<RevisionPair>) {
+        V::read_ahead(self, revisions);
     }
 }

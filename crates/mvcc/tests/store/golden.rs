@@ -300,7 +300,7 @@ fn hashes_are_those_of_etcd() {
     assert_eq!(hash(&member, 10), 4_213_456_842);
     let plan = member.store.compact(revision(6)).unwrap();
     member.publish();
-    let made = plan.hash(&member.store.cell().load(), &mut || ()).unwrap();
+    let made = plan.begin_hash(member.store.cell().load(), &mut || ()).finish(&mut || ()).unwrap();
     assert_eq!((made.hash, made.compact_revision, made.revision), (2_512_780_358, None, revision(6)));
     let mut hashes = CompactionHashes::default();
     hashes.insert(made);
@@ -323,7 +323,7 @@ fn the_hash_of_a_compaction_that_leaves_no_key_matches_etcd() {
     let compact = |member: &mut Member, main| {
         let plan = member.store.compact(revision(main)).unwrap();
         member.publish();
-        plan.hash(&member.store.cell().load(), &mut || ()).unwrap()
+        plan.begin_hash(member.store.cell().load(), &mut || ()).finish(&mut || ()).unwrap()
     };
     member.put("a", "1", 0);
     compact(&mut member, 2);

@@ -59,12 +59,14 @@ impl Compaction {
         let hasher = background.start_with("hash", duty_cycle, plan, move |plan, pace| {
             let started = Instant::now();
             let mut pause = || pace.after_unstoppable_step();
-            match plan.hash(&view, &mut pause) {
+            let hash = plan.begin_hash(view, &mut pause);
+            let job = plan.into_job_with(&mut pause);
+            match hash.finish(&mut pause) {
                 Ok(hash) => {
                     let took = started.elapsed();
                     tracing::info!(
                         hash = hash.hash,
-                        revision = plan.revision().get(),
+                        revision = revision.get(),
                         compact_revision = hash.compact_revision.map_or(-1, Revision::to_wire),
                         took = ?took,
                         "storing new hash"
@@ -77,8 +79,7 @@ impl Compaction {
                     local.read_error(MvccError::Source(error));
                 }
             }
-            drop(view);
-            plan.into_job_with(&mut pause)
+            job
         });
         let step = match hasher {
             Ok(hasher) => Step::Hashing(hasher),
