@@ -14,7 +14,7 @@ pub async fn check_periodically(in_use: CertificatesInUse, server: Server) {
         let Ok(troubles) = tokio::task::spawn_blocking(move || checked.check()).await else { return };
         let conditions = troubles.into_iter().map(|trouble| describe(trouble, &server.config().data_dir));
         server.conditions().replace(ConditionKind::Certificate, conditions);
-        tokio::time::sleep(INTERVAL).await;
+        server.next_beat(INTERVAL).await;
     }
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use server::{FailureKind, Server};
 use wal::SegmentName;
 
-const INTERVAL: Duration = Duration::from_millis(250);
+const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The directories of the database file and the log, in that order.
 struct Directories([Directory; 2]);
@@ -30,7 +30,7 @@ pub fn watch(server: Server) -> impl Future<Output = ()> {
     let directories = Arc::new(Directories::open(server.config().snap_dir(), server.config().wal_dir()));
     async move {
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            server.next_beat(INTERVAL).await;
             let checked = directories.clone();
             if let Ok(Some(error)) = tokio::task::spawn_blocking(move || checked.loss()).await {
                 return server.fail(FailureKind::DirectoryGone, error);

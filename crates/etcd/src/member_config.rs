@@ -68,7 +68,8 @@ pub fn build(settings: &Settings, data: MemberData) -> Result<Config, String> {
         maintenance: if settings.maintenance == "etcd" { Maintenance::Etcd } else { Maintenance::Auto },
         auto_repair: settings.auto_repair,
         scrub_interval: positive(settings.scrub_interval),
-        backend_batch_interval: duration_or(settings.backend_batch_interval, defaults.backend_batch_interval),
+        backend_batch_interval: Some(duration_or(settings.backend_batch_interval, Duration::ZERO))
+            .filter(|it| !it.is_zero()),
         backend_batch_limit: count_or(settings.backend_batch_limit, defaults.backend_batch_limit),
         max_request_bytes: size(settings.max_request_bytes),
         max_learners: usize::try_from(settings.max_learners).unwrap_or(0),
@@ -161,7 +162,7 @@ mod tests {
         settings.compaction_batch_limit = -1;
         let config = build(&settings, MemberData::Absent).expect("valid");
         assert_eq!((config.snapshot_count, config.compaction_batch_limit), (10_000, 1_000));
-        assert_eq!(config.backend_batch_interval, Duration::from_millis(100));
+        assert_eq!(config.backend_batch_interval, None);
         assert_eq!(config.initial_cluster, [("a".to_owned(), "http://localhost:2380".to_owned())]);
     }
 

@@ -24,8 +24,8 @@ pub fn for_error(error: &RestoreError, restore: &Restore) -> Option<String> {
     match error {
         RestoreError::DataDirInUse(path) => Some(for_data_dir(path)),
         RestoreError::HashMissing => file_or(format!(
-            "a copy of a member's member/snap/db has no checksum and needs --skip-hash-check. Any other snapshot \
-             is cut off or compressed: unpack it, {REPLACE}"
+            "a copy of a member's member/snap/db has no checksum and needs --skip-hash-check; it lacks the last \
+             writes unless the member was stopped cleanly. Any other snapshot is cut off or compressed: unpack it, {REPLACE}"
         )),
         RestoreError::HashMismatch { .. } => {
             file_or(format!("the snapshot was changed or cut off after it was saved: {REPLACE}"))

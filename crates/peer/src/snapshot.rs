@@ -39,8 +39,8 @@ const STALL: Duration = Duration::from_secs(30);
 const STALLS_AT_END_MAX: u32 = 10;
 
 /// Size of one read from the file, and the number of pieces buffered between disk and network.
-const PIECE_BYTES: usize = 64 << 10;
-const PIECES: usize = 4;
+const PIECE_BYTES: usize = 256 << 10;
+const PIECES: usize = 16;
 
 /// Maximum size of the raft message that precedes the file. Enough for a v2 store with thousands of members.
 const ENVELOPE_BYTES_MAX: u64 = 64 << 20;
@@ -361,8 +361,9 @@ impl Inflow {
     async fn save(mut self, local: &Arc<Local>, index: u64) -> Result<u64, String> {
         let server = local.server().clone();
         let (pieces, inbox) = mpsc::channel(PIECES);
-        // Write on another thread, so that a slow disk does not block the streams on this one.
-        let writing = tokio::spawn(low_priority::run("snapshot-in", move || {
+        // Write on another thread, so that a slow disk does not block the streams on this one. A member that needs a
+        // snapshot has nothing more urgent to do.
+        let writing = tokio::spawn(low_priority::run_at_normal_priority("snapshot-in", move || {
             let writer = server.receive_snapshot(raft::Index(index)).map_err(|error| error.to_string())?;
             write_image(writer, inbox)
         }));

@@ -51,7 +51,8 @@ pub struct Config {
     pub auto_repair: bool,
     /// How often the scrubber reads all data; with `None` it only examines pages that a read has found bad.
     pub scrub_interval: Option<Duration>,
-    pub backend_batch_interval: Duration,
+    /// The longest time from a write to its fold. With `None` it is 100 ms, but small folds may be postponed.
+    pub backend_batch_interval: Option<Duration>,
     pub backend_batch_limit: usize,
     pub max_request_bytes: usize,
     pub max_learners: usize,
@@ -190,7 +191,7 @@ impl Config {
             maintenance: Maintenance::Auto,
             auto_repair: true,
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
-            backend_batch_interval: Duration::from_millis(100),
+            backend_batch_interval: None,
             backend_batch_limit: 10_000,
             max_request_bytes: 1_572_864,
             max_learners: 1,

@@ -26,7 +26,7 @@ fn config() -> Config {
     Config {
         heartbeat_interval: Duration::from_millis(10),
         election_timeout: Duration::from_millis(100),
-        backend_batch_interval: Duration::from_millis(2),
+        backend_batch_interval: Some(Duration::from_millis(2)),
         compaction_sleep_interval: Duration::ZERO,
         snapshot_count: 10,
         snapshot_catchup_entries: 5,
@@ -147,7 +147,7 @@ fn a_reported_storage_version_survives_a_power_cut() {
         let disk = MemDisk::new();
         disk.start_recording();
         // Use a long batch interval, so that no periodic fold makes the storage version durable by chance.
-        let config = Config { backend_batch_interval: Duration::from_secs(3600), ..config() };
+        let config = Config { backend_batch_interval: Some(Duration::from_secs(3600)), ..config() };
         let environment = Environment { disk: Arc::new(disk.clone()), ..Environment::default() };
         let member = Member::start(config, environment, &Handle::current()).unwrap();
         member.ready().await;

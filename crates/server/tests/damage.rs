@@ -33,7 +33,7 @@ fn config() -> Config {
     Config {
         heartbeat_interval: Duration::from_millis(10),
         election_timeout: Duration::from_millis(100),
-        backend_batch_interval: Duration::from_millis(2),
+        backend_batch_interval: Some(Duration::from_millis(2)),
         ..Config::single("default", PathBuf::from("/data"))
     }
 }

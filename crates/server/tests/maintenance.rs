@@ -36,7 +36,7 @@ async fn start_with_quota(disk: impl Disk, quota_backend_bytes: i64) -> Member {
         quota_backend_bytes,
         heartbeat_interval: Duration::from_millis(10),
         election_timeout: Duration::from_millis(100),
-        backend_batch_interval: Duration::from_millis(2),
+        backend_batch_interval: Some(Duration::from_millis(2)),
         ..Config::single("default", PathBuf::from("/data"))
     };
     let log = wal::Options { segment_bytes: 16 << 20, zero_ahead_bytes: 512 };

@@ -162,7 +162,7 @@ fn a_full_file_raises_an_alarm_and_still_serves_reads_and_deletes() {
         let mut config = Config::single("default", dir.path().to_owned());
         config.quota_backend_bytes = 2 << 20;
         config.maintenance = server::Maintenance::Etcd;
-        config.backend_batch_interval = Duration::from_millis(1);
+        config.backend_batch_interval = Some(Duration::from_millis(1));
         let member = start_with(config).await;
         let server = member.server.clone();
         let mut written = 0;
@@ -215,7 +215,7 @@ fn maintenance_finishes_under_concurrent_writes() {
     let dir = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let config = Config {
-            backend_batch_interval: Duration::from_millis(1),
+            backend_batch_interval: Some(Duration::from_millis(1)),
             compaction_batch_limit: 7,
             compaction_sleep_interval: Duration::ZERO,
             ..Config::single("default", dir.path().to_owned())

@@ -70,9 +70,14 @@ impl Room {
         }
     }
 
-    /// Returns whether the log may hold an empty segment, because the file can grow beside it.
-    pub fn allows_spare(&self, segment_bytes: u64) -> bool {
-        self.bytes(Store::File) >= segment_bytes + GROWTH_BYTES_MAX
+    /// Returns whether the log may reserve `bytes`, because the file can grow beside them.
+    pub fn allows_reserving(&self, bytes: u64) -> bool {
+        self.bytes(Store::File) >= bytes + GROWTH_BYTES_MAX && self.bytes(Store::Log) >= bytes
+    }
+
+    /// Returns whether the log's disk is so low that the log should reserve a whole segment while it still can.
+    pub fn is_log_threatened(&self, segment_bytes: u64) -> bool {
+        self.of(Store::Log).is_some_and(|(disk, room)| room < self.low_limit(disk).max(3 * segment_bytes))
     }
 
     fn bytes(&self, store: Store) -> u64 {

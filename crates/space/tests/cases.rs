@@ -212,7 +212,7 @@ const CASES: &[Case] = &[
     },
     Case {
         situation: "The file could not grow by 16 MiB beside the log's empty spare segment.",
-        outcome: "The log gives up the spare segment, and reserves no more space ahead.",
+        outcome: "The log gives up the spare segment, and reserves at most 8 MB ahead.",
         script: |t, w| {
             w.seen.room.spare_bytes = if t <= 50 { 64 * MIB } else { 0 };
             let free_mib = [16, 15, 79][[50, 51].partition_point(|from| *from <= t)];
@@ -297,7 +297,7 @@ fn run(case: &Case) -> String {
         if std::mem::replace(&mut puts, world.puts()) != puts {
             trace.push(format!("{t} {puts}"));
         }
-        if spare_bytes > 0 && !world.seen.room.allows_spare(spare_bytes) {
+        if spare_bytes > 0 && !world.seen.room.allows_reserving(spare_bytes) {
             trace.push(format!("{t} give up the spare"));
         }
         let seen = &mut world.seen;

@@ -11,6 +11,7 @@
 //! - **Writing**: [`Wal::append`] only encodes. [`Wal::sync`] makes all appended records durable with one
 //!   write and one flush. After any error the log refuses further use: the state on disk is unknown, so the
 //!   member must stop and recover.
+//! - **Space**: the last segment's file grows ahead of the records, as [`Reserving`] says.
 //! - **End of a segment**: a zero length field ends the segment. Normally only zeros follow.
 //! - **Torn tail**: a power cut may interrupt a write. A record of the last segment is torn if it extends
 //!   past the end of the file. It is also torn if it is invalid and either one of its 512-byte sectors is

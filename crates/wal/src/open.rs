@@ -123,14 +123,6 @@ impl Recovery {
             // Stale bytes must not end up following a new record.
             file.set_len(self.opened.offset).context("shorten", &path)?;
         }
-        let is_tail_reserved = match file.allocate(self.options.segment_bytes) {
-            Err(error) if disk::is_full(&error) => false,
-            allocated => allocated.map(|()| true).context("allocate", &path)?,
-        };
-        if !is_tail_reserved {
-            // Release a partial reservation. The segment can also grow write by write.
-            file.set_len(self.opened.offset).context("shorten", &path)?;
-        }
         file.sync_data().context("sync", &path)?;
 
         let mut opened = self.opened;
@@ -139,8 +131,12 @@ impl Recovery {
                 write_header(&path, &*file, opened.crc, &opened.metadata, &opened.hard_state)?;
         }
         let mut wal = Wal::new(self.disk, &self.dir, self.options, opened);
-        wal.is_tail_reserved = is_tail_reserved;
-        Ok((wal, copy))
+        wal.reserved_to = wal.offset.max(file.len().context("measure", &path)?);
+        match wal.reserve() {
+            // The segment can also grow write by write.
+            Err(error) if !error.is_storage_full() => Err(error),
+            _ => Ok((wal, copy)),
+        }
     }
 
     /// Durably saves the remainder as `<segment>.<offset>.<number>.broken`, a name that etcd ignores. Returns `None`

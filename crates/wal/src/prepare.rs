@@ -1,4 +1,4 @@
-//! Preallocates the next segment before the current one is full.
+//! Reserves disk space ahead of the log's end, and prepares the next segment before the current one is full.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use disk::{Disk, File, OpenMode};
 
 use crate::directory::unfinished_path;
 use crate::error::{Context, Error};
-use crate::wal::Wal;
+use crate::wal::{Options, Wal};
 
 /// Bytes written and synced per step. Small, so that a concurrent WAL sync is barely delayed.
 const STEP_BYTES: u64 = 1 << 20;
@@ -27,7 +27,9 @@ pub(crate) enum Next {
 pub enum Reserving {
     /// The whole current segment, and from its middle on a spare one.
     Segments,
-    /// A new segment is a sparse file, which takes space as it is written.
+    /// Between a half and one [`Options::step_bytes`] of the current segment.
+    Steps,
+    /// A segment takes space as it is written.
     Nothing,
 }
 
@@ -72,32 +74,60 @@ impl Preparation {
 }
 
 impl Wal {
-    /// Starts preparing the next segment. Returns `None` if one is ready or in progress, or if the log
-    /// reserves nothing. Preparation is optional: without it, the log reserves the space and zeroes it while appending.
-    pub fn start_preparation(&mut self) -> Result<Option<Preparation>, Error> {
-        match self.next {
-            Next::UnderWay | Next::Ready(_) => Ok(None),
-            Next::None if self.reserving == Reserving::Nothing => Ok(None),
-            Next::None => {
-                let preparation = self.begin_next_file(Reserving::Segments)?;
-                self.next = Next::UnderWay;
-                Ok(Some(preparation))
+    /// Reserves space in the current segment, if [`Reserving`] asks for more than is left. Call this between syncs. The
+    /// log stays usable after an error.
+    pub fn reserve(&mut self) -> Result<(), Error> {
+        let (segment_bytes, step_bytes) = (self.options.segment_bytes, self.options.step_bytes());
+        let wanted = match self.reserving {
+            Reserving::Segments => segment_bytes,
+            Reserving::Steps if self.tail_room_bytes() < step_bytes / 2 => {
+                segment_bytes.min(self.offset + step_bytes)
             }
+            Reserving::Steps | Reserving::Nothing => 0,
+        };
+        if wanted <= self.reserved_to {
+            return Ok(());
         }
+        let (name, file) = self.tail_segment();
+        if let Err(error) = file.allocate(wanted) {
+            // Release a partial reservation.
+            file.set_len(self.reserved_to).ok();
+            return Err(error).context("allocate", &name.path_in(&self.dir));
+        }
+        self.reserved_to = wanted;
+        Ok(())
     }
 
-    /// Sets whether space is reserved from now on. [`Reserving::Nothing`] removes a spare segment that is ready.
+    /// Starts preparing the next segment. Returns `None` if one is ready or in progress, or if the log does not reserve
+    /// whole segments. Preparation is optional: without it, the log zeroes its space while appending.
+    pub fn start_preparation(&mut self) -> Result<Option<Preparation>, Error> {
+        if self.reserving != Reserving::Segments || !matches!(self.next, Next::None) {
+            return Ok(None);
+        }
+        let preparation = self.create_next_file()?;
+        if let Err(error) = preparation.file.allocate(self.options.segment_bytes) {
+            // Release a partial reservation.
+            self.disk.remove_file(&preparation.path).ok();
+            return Err(error).context("allocate", &preparation.path);
+        }
+        self.next = Next::UnderWay;
+        Ok(Some(preparation))
+    }
+
+    /// Sets how much space is reserved from now on. Only [`Reserving::Segments`] keeps a spare segment that is ready.
     pub fn set_reserving(&mut self, reserving: Reserving) -> Result<(), Error> {
-        self.reserving = reserving;
+        if std::mem::replace(&mut self.reserving, reserving) == Reserving::Segments {
+            self.uncache_zeros_when_quiet();
+        }
         match std::mem::take(&mut self.next) {
-            Next::Ready(spare) if reserving == Reserving::Nothing => return spare.discard(&*self.disk),
+            Next::Ready(spare) if reserving != Reserving::Segments => return spare.discard(&*self.disk),
             other => self.next = other,
         }
         Ok(())
     }
 
-    pub fn segment_bytes(&self) -> u64 {
-        self.options.segment_bytes
+    pub fn options(&self) -> Options {
+        self.options
     }
 
     /// Returns the disk space that the spare segment holds.
@@ -107,7 +137,7 @@ impl Wal {
 
     /// Returns the reserved space that is left in the current segment.
     pub fn tail_room_bytes(&self) -> u64 {
-        if self.is_tail_reserved { self.options.segment_bytes.saturating_sub(self.offset) } else { 0 }
+        self.reserved_to - self.offset
     }
 
     /// Returns whether it is time to prepare the next segment. Doing so earlier would waste work in
@@ -128,8 +158,8 @@ impl Wal {
         preparation.discard(&*self.disk)
     }
 
-    /// Creates a file of a segment's length. Removes it if that fails, to release any partial reservation.
-    pub(crate) fn begin_next_file(&self, reserving: Reserving) -> Result<Preparation, Error> {
+    /// Creates an empty file for the next segment.
+    pub(crate) fn create_next_file(&self) -> Result<Preparation, Error> {
         // Try several names: a preparation may be in progress while `cut` needs a file at once.
         for number in 0..3 {
             let path = unfinished_path(&self.dir, number);
@@ -138,14 +168,6 @@ impl Wal {
                 opened => {
                     let file = opened.context("create", &path)?;
                     let segment_bytes = self.options.segment_bytes;
-                    let sized = match reserving {
-                        Reserving::Segments => file.allocate(segment_bytes),
-                        Reserving::Nothing => file.set_len(segment_bytes),
-                    };
-                    if let Err(error) = sized {
-                        self.disk.remove_file(&path).ok();
-                        return Err(error).context("allocate", &path);
-                    }
                     return Ok(Preparation { file, path, zeroed_to: 0, segment_bytes });
                 }
             }

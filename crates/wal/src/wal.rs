@@ -30,6 +30,13 @@ pub struct Options {
     pub zero_ahead_bytes: u64,
 }
 
+impl Options {
+    /// Returns how much space a quiet log reserves at a time.
+    pub fn step_bytes(&self) -> u64 {
+        (self.segment_bytes / 8).next_multiple_of(8)
+    }
+}
+
 impl Default for Options {
     fn default() -> Options {
         Options { segment_bytes: 64_000_000, zero_ahead_bytes: 64 << 10 }
@@ -58,8 +65,9 @@ pub struct Wal {
     encoder: Encoder,
     must_sync: bool,
     pub(crate) next: Next,
-    /// Whether the last segment had its space reserved. Assumed of a segment that was found at the start.
-    pub(crate) is_tail_reserved: bool,
+    /// The length of the last segment's file. Its space is reserved, which is assumed of a segment that was found at
+    /// the start.
+    pub(crate) reserved_to: u64,
     pub(crate) reserving: Reserving,
     /// A write or sync failed, so the content of the last segment is unknown.
     failed: bool,
@@ -89,7 +97,6 @@ impl Wal {
         // Another process may have created the log before this one took the lock.
         check_vacant(&*disk, dir)?;
         file.set_len(0).context("shorten", &path)?;
-        file.allocate(options.segment_bytes).context("allocate", &path)?;
         let mut wal = Wal::new(
             disk,
             dir,
@@ -103,6 +110,7 @@ impl Wal {
                 crc: 0,
             },
         );
+        wal.reserve()?;
         wal.encoder.crc_record();
         wal.encoder.metadata(&wal.metadata);
         wal.encoder.snapshot(&SnapshotRecord::ZERO);
@@ -132,8 +140,8 @@ impl Wal {
             encoder: Encoder::new(opened.crc),
             must_sync: false,
             next: Next::None,
-            is_tail_reserved: true,
-            reserving: Reserving::Segments,
+            reserved_to: opened.offset,
+            reserving: Reserving::Steps,
             failed: false,
         }
     }
@@ -190,6 +198,18 @@ impl Wal {
         }
         self.failed = result.is_err();
         result
+    }
+
+    /// Writes the buffered records without waiting for the disk, so that they outlive the process, but maybe not a power
+    /// cut. They stay buffered for the next [`Wal::sync`]. Syncs at once if they reach space that was never written.
+    pub fn write_unsynced(&mut self) -> Result<(), Error> {
+        if self.failed || self.offset + self.waiting_bytes() as u64 > self.zeroed_to {
+            return self.sync();
+        }
+        if self.waiting_bytes() == 0 {
+            return Ok(());
+        }
+        self.write_buffer().inspect_err(|_| self.failed = true)
     }
 
     /// Appends a snapshot record and syncs. The caller must first sync the database file at that consistent
@@ -268,14 +288,15 @@ impl Wal {
         SyncedEnd { segment: self.tail(), offset: self.offset }
     }
 
-    fn tail_segment(&self) -> &OpenSegment {
+    pub(crate) fn tail_segment(&self) -> &OpenSegment {
         self.held.back().expect("a log always holds its tail")
     }
 
     /// Returns how far to pad a write with zeros, if its records reach up to `end`.
     fn end_with_zeros(&self, end: u64) -> u64 {
         if end > self.zeroed_to {
-            (end + self.options.zero_ahead_bytes).min(self.options.segment_bytes).max(end)
+            // A file that ends within a length field would look torn.
+            (end + self.options.zero_ahead_bytes).next_multiple_of(8).min(self.options.segment_bytes).max(end)
         } else if end > self.offset.next_multiple_of(PAGE_BYTES) {
             // The zeros of a new page may have left the page cache. A partial write would wait for them to be read.
             end.next_multiple_of(PAGE_BYTES).min(self.zeroed_to)
@@ -288,22 +309,37 @@ impl Wal {
         let end = self.offset + self.encoder.bytes().len() as u64;
         let written_to = self.end_with_zeros(end);
         self.encoder.bytes_mut().resize((written_to - self.offset) as usize, 0);
+        self.write_buffer()?;
         let (name, file) = self.tail_segment();
-        // Build the path only on error, to keep an allocation off the write path.
-        let path = || name.path_in(&self.dir);
-        if let Err(error) = file.write_at(self.encoder.bytes(), self.offset) {
-            // A full disk may have stored half a record, which the next start would report as corruption. Try
-            // to overwrite it with zeros, so that the log ends before it.
-            let zeros = vec![0; self.encoder.bytes().len()];
-            file.write_at(&zeros, self.offset).ok();
-            return Err(error).context("write", &path());
-        }
-        file.sync_data().or_else(|error| Err(error).context("sync", &path()))?;
+        file.sync_data().or_else(|error| Err(error).context("sync", &name.path_in(&self.dir)))?;
         self.encoder.clear();
         self.offset = end;
-        self.zeroed_to = self.zeroed_to.max(written_to);
+        if written_to > self.zeroed_to {
+            self.zeroed_to = written_to;
+            self.uncache_zeros_when_quiet();
+        }
+        self.reserved_to = self.reserved_to.max(written_to);
         self.must_sync = false;
         Ok(())
+    }
+
+    /// Drops the zeros after the last record from the page cache. Linux caches a large write in large pieces. A small
+    /// write then dirties a whole piece, which some file systems write out whole.
+    pub(crate) fn uncache_zeros_when_quiet(&self) {
+        if self.reserving != Reserving::Segments {
+            self.tail_segment().1.drop_cache(
+                self.offset.next_multiple_of(PAGE_BYTES)..self.zeroed_to.next_multiple_of(PAGE_BYTES),
+            );
+        }
+    }
+
+    fn write_buffer(&self) -> Result<(), Error> {
+        let (name, file) = self.tail_segment();
+        let Err(error) = file.write_at(self.encoder.bytes(), self.offset) else { return Ok(()) };
+        // A full disk may have stored half a record, which the next start would report as corruption. Try
+        // to overwrite it with zeros, so that the log ends before it.
+        file.write_at(&vec![0; self.encoder.bytes().len()], self.offset).ok();
+        Err(error).context("write", &name.path_in(&self.dir))
     }
 
     /// Starts the next segment: syncs its header, renames it into place and syncs the directory. After a
@@ -331,25 +367,18 @@ impl Wal {
 
         self.offset = self.encoder.bytes().len() as u64;
         self.zeroed_to = zeroed_to.max(self.offset);
+        self.reserved_to = self.zeroed_to;
         self.encoder.clear();
         self.held.push_back((name, file));
         Ok(())
     }
 
     fn take_next_file(&mut self) -> Result<(Arc<dyn File>, PathBuf, u64), Error> {
-        self.is_tail_reserved = true;
         match std::mem::replace(&mut self.next, Next::None) {
             Next::Ready(ready) => return Ok(ready.into_file()),
             other => self.next = other,
         }
-        if self.reserving == Reserving::Segments {
-            match self.begin_next_file(Reserving::Segments) {
-                Err(Error::Io { source, .. }) if disk::is_full(&source) => {}
-                reserved => return Ok(reserved?.into_file()),
-            }
-        }
-        self.is_tail_reserved = false;
-        Ok(self.begin_next_file(Reserving::Nothing)?.into_file())
+        Ok(self.create_next_file()?.into_file())
     }
 }
 

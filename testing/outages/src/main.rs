@@ -14,6 +14,7 @@ mod lost_data;
 mod machines;
 mod member;
 mod peers;
+mod quiet;
 mod recover;
 mod remedy;
 mod repair;
@@ -46,6 +47,7 @@ const SCENARIOS: &[&[Scenario]] = &[
     lost_data::SCENARIOS,
     machines::SCENARIOS,
     peers::SCENARIOS,
+    quiet::SCENARIOS,
     recover::SCENARIOS,
     repair::SCENARIOS,
     space::SCENARIOS,

@@ -49,6 +49,7 @@ impl Services {
         }
         // A repairing member may not know the users. Its status tells no more than its metrics.
         let server = if is_repairing { self.server.clone() } else { self.server_for_user(&call).await? };
+        server.update_sizes().await;
         let (raft, file, cluster) = (server.raft(), server.file(), server.cluster());
         let leader = raft.leader();
         let mut errors = Vec::new();

@@ -23,6 +23,8 @@ impl Services {
         self.admit_unary(&call, OnLearner::Served)?;
         let server = self.server_for(&call).await?;
         server.may_read(LOWEST_KEY, &Bytes::from_static(LOWEST_KEY))?;
+        server.update_usage().await;
+        server.update_sizes().await;
         let report = server.usage().ok_or_else(|| {
             Status::new(Code::Unavailable, "the member has just started, and is still counting its keys")
         })?;

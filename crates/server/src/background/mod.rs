@@ -5,11 +5,11 @@
 //! | recurs while the member runs | a [`Worker`], listed in `tasks::workers` | counting the store's contents |
 //! | runs once, and a stage polls for the result | [`Background::start`], which returns a [`Job`] | the copy of a defragmentation |
 //! | runs once, and a request or task awaits the result | [`Background::run`] | HashKV |
-//! | runs on a stage's own thread | [`Background::pace`] | a follower that catches up |
 //!
 //! A simulation runs the same work. Only this module knows whether the work runs on a thread of its own.
 
 pub mod allowance;
+mod bell;
 mod job;
 pub mod low_priority;
 pub mod offload;
@@ -21,6 +21,7 @@ use std::{io, thread};
 
 use crate::error::Error;
 
+pub use bell::Bell;
 pub use job::Job;
 pub use pace::{DutyCycle, Pace};
 pub use worker::{InlineWorkers, Worker, WorkerThreads};
@@ -56,7 +57,7 @@ impl Background {
     ) -> Result<Job<T>, (io::Error, A)> {
         match self {
             Background::Threads => Job::spawn(name, duty_cycle, given, work),
-            Background::Inline => Ok(Job::finished(work(given, &mut self.pace(duty_cycle)))),
+            Background::Inline => Ok(Job::finished(work(given, &mut Pace::new(DutyCycle::Full, None)))),
         }
     }
 
@@ -79,14 +80,6 @@ impl Background {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
         offload::offload_if(is_long && self == Background::Threads, work).await
-    }
-
-    /// Returns a pace for long work on the caller's own thread.
-    pub fn pace(self, duty_cycle: DutyCycle) -> Pace {
-        match self {
-            Background::Threads => Pace::new(duty_cycle, None),
-            Background::Inline => Pace::new(DutyCycle::Full, None),
-        }
     }
 
     /// Blocks until another thread makes `must_wait` false. Returns at once under [`Background::Inline`],

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 use std::{io, thread};
 
-use super::{Background, DutyCycle, Job, Pace};
+use super::{Background, Bell, DutyCycle, Job, Pace};
 
 /// Recurring work. To add a worker, implement this trait and list it in `tasks::workers`.
 ///
@@ -15,6 +15,11 @@ pub trait Worker: Send {
     fn name(&self) -> &'static str;
 
     fn duty_cycle(&self) -> DutyCycle;
+
+    /// Returns the bell that makes the next turn due at once, if the worker has one.
+    fn bell(&self) -> Option<&Bell> {
+        None
+    }
 
     /// Does the work that is due, and returns the time until the next turn. `Break` ends the worker.
     ///
@@ -31,12 +36,13 @@ impl WorkerThreads {
     pub fn start(&mut self, mut worker: Box<dyn Worker>) -> io::Result<()> {
         let (name, duty_cycle) = (worker.name(), worker.duty_cycle());
         let run = move |pace: &mut Pace| {
+            worker.bell().inspect(|bell| bell.listen());
             while pace.check_stop().is_continue() {
                 pace.begin_slice();
                 let ControlFlow::Continue(idle) = worker.turn(pace) else { return };
                 // Check again before parking, because a blocking call in the turn may have consumed the
-                // `unpark` of `Job::stop`.
-                if pace.check_stop().is_continue() {
+                // `unpark` of `Job::stop` or of the bell.
+                if pace.check_stop().is_continue() && !worker.bell().is_some_and(Bell::take) {
                     thread::park_timeout(idle);
                 }
             }
@@ -64,10 +70,10 @@ impl InlineWorkers {
     /// Runs one turn of each worker that is due at `now`.
     pub fn turn(&mut self, now: Duration) {
         self.0.retain_mut(|(worker, due)| {
-            if now < *due {
+            if !worker.bell().is_some_and(Bell::take) && now < *due {
                 return true;
             }
-            let mut pace = Background::Inline.pace(worker.duty_cycle());
+            let mut pace = Pace::new(DutyCycle::Full, None);
             worker.turn(&mut pace).map_continue(|idle| *due = now.saturating_add(idle)).is_continue()
         });
     }

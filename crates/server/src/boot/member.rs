@@ -47,7 +47,7 @@ use crate::state::waiters::Waiters;
 use crate::tasks;
 
 /// Capacity of the batch queue from apply to backend. If it is full, the apply stage blocks and proposals
-/// back up. The slots are allocated up front and take about 2 MiB.
+/// back up. The slots are allocated up front, so the batches are boxed.
 const BATCH_QUEUE: usize = 8_192;
 
 /// A member and its threads. Dropping it without [`Member::stop`] leaves the directory as a crash would.
@@ -321,7 +321,7 @@ fn inlet<I>() -> (Inlet<I>, Receiver<I>) {
 /// The senders that go into the shared state.
 struct Inlets {
     to_raft: Inlet<RaftInput>,
-    batches_to_backend: Sender<Batch>,
+    batches_to_backend: Sender<Box<Batch>>,
     to_backend: Sender<BackendInput>,
     to_watch_history: Sender<WatchHistoryInput>,
 }
@@ -401,6 +401,7 @@ fn share(
         background,
         metrics,
         file_health: watch::Sender::default(),
+        suspicion_bell: Default::default(),
         stop: watch::Sender::new(None),
         loss_reported: Once::new(),
     });

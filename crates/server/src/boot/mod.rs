@@ -325,8 +325,7 @@ impl Dir<'_> {
             parts.cluster = cluster;
         }
         self.refuse_too_many_learners(parts.cluster.members())?;
-        let workers = |limit, work: &mvcc::Work<'_>| disk::on_all_cores("index", limit, &|| work(&mut || ()));
-        parts.with_keys(tx, &self.db_path, &workers).map_err(BootError::Data)
+        parts.with_keys(tx, &self.db_path).map_err(BootError::Data)
     }
 
     fn assemble_restored(

@@ -29,9 +29,8 @@ const INBOX_MAX: usize = 4096;
 const STEPPED_HERE_MAX: usize = 8;
 
 /// A received snapshot is synced in pieces of this size. A WAL on the same disk stalls for the length of each
-/// sync, so one sync of the whole file would delay writes. Smaller pieces with pauses between them double the
-/// transfer time and gain nothing.
-const SYNC_BYTES: u64 = 1 << 20;
+/// sync, so one sync of the whole file would delay writes.
+const SYNC_BYTES: u64 = 4 << 20;
 
 /// Why a raft message was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,5 +1,7 @@
 //! Compaction, alarms, defragmentation, hashes and snapshots.
 
+use std::time::Duration;
+
 use apply::{Alarm, Command, Outcome};
 use mvcc::{ReadAt, Revision, View};
 use proto::etcdserverpb::{AlarmRequest, CompactionRequest};
@@ -15,7 +17,19 @@ use crate::state::read_waiters::Until;
 use crate::state::shared::Shared;
 use crate::state::snapshot_reader::SnapshotReader;
 
+/// The longest wait for current sizes. `Status` must also answer while the disk hangs.
+const SIZES_WAIT_MAX: Duration = Duration::from_millis(250);
+
 impl Server {
+    /// Brings the sizes of the database file up to date, if their writes wait for a postponed fold.
+    pub async fn update_sizes(&self) {
+        if self.file().is_fold_postponed() {
+            let (done, finished) = oneshot::channel();
+            self.to_backend(BackendInput::Fold(done)).ok();
+            tokio::time::timeout(SIZES_WAIT_MAX, finished).await.ok();
+        }
+    }
+
     /// Compacts the history. A physical compaction also waits until the records are deleted from the database
     /// file.
     pub async fn compact(&self, request: CompactionRequest) -> Result<(), Error> {

@@ -55,6 +55,11 @@ impl Server {
         Server { shared, caller: Caller::default() }
     }
 
+    /// Sleeps until the next multiple of `period` on the member's clock, so that periodic tasks wake together.
+    pub async fn next_beat(&self, period: std::time::Duration) {
+        self.shared.local.clock.next_beat(period).await;
+    }
+
     pub fn config(&self) -> &Config {
         &self.shared.local.config
     }

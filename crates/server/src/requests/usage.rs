@@ -1,6 +1,7 @@
 //! The report on what fills the store, and the clients' part in it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mvcc::Revision;
@@ -8,7 +9,21 @@ use usage::Report;
 
 use crate::requests::server::Server;
 
+/// The longest wait for a resting worker, whose turn may need a slow disk.
+const WAKING_WAIT_MAX: Duration = Duration::from_millis(250);
+
 impl Server {
+    /// Makes [`Server::usage`] current, and keeps it so for a while, even if the store is quiet.
+    pub async fn update_usage(&self) {
+        let usage = &self.shared.store.usage;
+        usage.was_asked.store(true, Ordering::Relaxed);
+        let mut is_resting = usage.is_resting.subscribe();
+        if *is_resting.borrow() {
+            usage.bell.ring();
+            tokio::time::timeout(WAKING_WAIT_MAX, is_resting.wait_for(|is_resting| !is_resting)).await.ok();
+        }
+    }
+
     /// Returns the store's contents by kind, namespace, key, writer and client, or `None` until they are first
     /// counted. The report names keys, so show it only to a caller who may read all keys.
     pub fn usage(&self) -> Option<Arc<Report>> {

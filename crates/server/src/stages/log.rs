@@ -17,6 +17,7 @@ use wal::{Preparation, Reserving, SnapshotRecord, Wal};
 
 use crate::background::{DutyCycle, Job, Pace};
 use crate::stages::backend::snap_file;
+use crate::stages::log_load::LogLoad;
 use crate::state::failure::FailureKind;
 use crate::state::inlet::{Flow, Inlet, TakesTurns};
 use crate::state::inputs::{ApplyInput, LogInput, RaftInput};
@@ -29,10 +30,13 @@ const BATCH_BYTES_MAX: u64 = 8 << 20;
 /// A sync that takes longer than this is logged as a warning, as in etcd.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 
+/// A commit index is synced after this time, unless a later write has done that. The fold of its entries may be postponed.
+const COMMIT_SYNC_DELAY: Duration = Duration::from_millis(500);
+
 /// Pause after each MiB of zeros written to the next segment.
 const PREPARATION_PAUSE: Duration = Duration::from_millis(5);
 
-/// Delay before a failed preparation of the next segment is retried. The disk may be full.
+/// Delay before a failed reservation or preparation is retried. The disk may be full.
 const PREPARATION_RETRY: Duration = Duration::from_secs(10);
 
 /// Owner of the write-ahead log.
@@ -48,6 +52,9 @@ pub struct LogStage {
     preparing: Option<Job<Prepared>>,
     /// Earliest time for another preparation after a failure.
     next_preparation: Duration,
+    load: LogLoad,
+    /// When to sync a commit index that was written without a sync.
+    commit_sync_due: Option<Duration>,
 }
 
 /// An error that stops the log stage.
@@ -90,24 +97,27 @@ impl TakesTurns for LogStage {
     /// Writes one batch. A disk error stops the member, because the segment's contents are unknown after a
     /// failed sync.
     fn turn(&mut self) -> Flow {
-        let Ok(first) = self.inputs.try_recv() else { return Flow::Continue };
-        let flow = self.write_batch(first).unwrap_or_else(|error| {
+        let written = match self.inputs.try_recv() {
+            Ok(first) => self.write_batch(first),
+            Err(_) if self.idle_for() == Some(Duration::ZERO) => self.sync_commit(),
+            Err(_) => return Flow::Continue,
+        };
+        let flow = written.unwrap_or_else(|error| {
             self.local.fail(FailureKind::Log, format!("write-ahead log: {error}"));
             Flow::Stop
         });
         if flow == Flow::Continue
-            && let Err(error) = self.prepare_next_segment()
+            && let Err(error) = self.reserve_space()
         {
-            // Not fatal: the WAL works without a prepared segment, and the current segment is already
-            // allocated.
-            tracing::warn!(%error, "failed to prepare the next segment of the write-ahead log");
+            // Not fatal: the WAL can also take its space write by write.
+            tracing::warn!(%error, "failed to reserve space for the write-ahead log");
             self.next_preparation = self.local.clock.elapsed() + PREPARATION_RETRY;
         }
         flow
     }
 
     fn idle_for(&self) -> Option<Duration> {
-        None
+        self.commit_sync_due.map(|due| due.saturating_sub(self.local.clock.elapsed()))
     }
 
     fn end(mut self: Box<Self>) {
@@ -140,19 +150,24 @@ impl LogStage {
             to_apply,
             preparing: None,
             next_preparation: Duration::ZERO,
+            load: LogLoad::default(),
+            commit_sync_due: None,
         }
     }
 
-    /// Prepares the next segment in the background, so that no write waits for it.
-    fn prepare_next_segment(&mut self) -> Result<(), wal::Error> {
+    /// Extends the current segment, and prepares the next one in the background, so that no write waits for either.
+    fn reserve_space(&mut self) -> Result<(), wal::Error> {
         if self.preparing.as_ref().is_some_and(Job::is_finished) {
             let Some(preparing) = self.preparing.take() else { return Ok(()) };
             self.finish_preparation(preparing.join())?;
         }
         self.share_disk()?;
+        if self.local.clock.elapsed() < self.next_preparation {
+            return Ok(());
+        }
+        self.wal.reserve()?;
         if self.preparing.is_none()
             && self.wal.is_half_full()
-            && self.local.clock.elapsed() >= self.next_preparation
             && let Some(preparation) = self.wal.start_preparation()?
         {
             // Zeroing is not urgent, so its pauses leave disk time for other writes.
@@ -173,15 +188,21 @@ impl LogStage {
         Ok(())
     }
 
-    /// Publishes the space that the log has reserved, and gives up the spare segment if the database file
-    /// needs its space.
+    /// Publishes the space that the log has reserved, and decides how much it takes next. A busy log takes whole segments.
+    /// So does one on a disk that is running low, so that writes continue if another program fills it.
+    /// The database file's space comes first.
     fn share_disk(&mut self) -> Result<(), wal::Error> {
-        let wal = &mut self.wal;
-        let allows_spare = self.files.space.update(|Counts { room, .. }| {
+        let (options, wal) = (self.wal.options(), &mut self.wal);
+        let room = self.files.space.update(|Counts { room, .. }| {
             (room.spare_bytes, room.tail_bytes) = (wal.spare_bytes(), wal.tail_room_bytes());
-            room.allows_spare(wal.segment_bytes())
+            *room
         });
-        wal.set_reserving(if allows_spare { Reserving::Segments } else { Reserving::Nothing })
+        let wants_segments = self.load.is_busy() || room.is_log_threatened(options.segment_bytes);
+        wal.set_reserving(match room {
+            _ if wants_segments && room.allows_reserving(options.segment_bytes) => Reserving::Segments,
+            _ if room.allows_reserving(options.step_bytes()) => Reserving::Steps,
+            _ => Reserving::Nothing,
+        })
     }
 
     /// Passes a prepared segment to the WAL. The WAL deletes an incomplete segment to free its space.
@@ -213,6 +234,7 @@ impl LogStage {
             }
             next = if bytes < BATCH_BYTES_MAX { self.inputs.try_recv().ok() } else { None };
         }
+        self.load.add(bytes, self.wal.options().step_bytes(), self.local.clock.elapsed());
         self.persist(persists)?;
         if let Some((index, done)) = commit {
             self.raise_commit(index)?;
@@ -228,12 +250,30 @@ impl LogStage {
         {
             self.wal.leave_segment(damaged)?;
         }
+        self.write_commit()?;
         *self.files.log_health.synced_end.lock() = Some(self.wal.synced_end());
         if flow == Flow::Stop {
             // The raft stage has ended, and every entry that it handed out was in one of its writes.
             self.consensus.raft.set_synced(Index::MAX);
         }
         Ok(flow)
+    }
+
+    /// Writes a commit index that needed no sync, so that it outlives the process.
+    fn write_commit(&mut self) -> Result<(), wal::Error> {
+        self.wal.write_unsynced()?;
+        self.commit_sync_due =
+            (self.wal.waiting_bytes() > 0).then(|| self.local.clock.elapsed() + COMMIT_SYNC_DELAY);
+        Ok(())
+    }
+
+    fn sync_commit(&mut self) -> Result<Flow, LogError> {
+        self.commit_sync_due = None;
+        self.files.log_syncs.begin();
+        self.wal.sync()?;
+        self.files.log_syncs.finish();
+        *self.files.log_health.synced_end.lock() = Some(self.wal.synced_end());
+        Ok(Flow::Continue)
     }
 
     fn persist(&mut self, persists: Vec<Persist>) -> Result<(), LogError> {

@@ -14,5 +14,6 @@ pub mod apply;
 pub mod backend;
 mod commit_notices;
 pub mod log;
+mod log_load;
 pub mod raft;
 pub mod watch_history;

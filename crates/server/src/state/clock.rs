@@ -62,6 +62,13 @@ impl Clock {
         }
     }
 
+    /// Sleeps until the next multiple of `period`. Tasks that use this share their wake-ups, which are most of the
+    /// cost of an idle member.
+    pub async fn next_beat(&self, period: Duration) {
+        let into_period = self.elapsed().as_nanos() % period.as_nanos();
+        tokio::time::sleep(period - Duration::from_nanos(into_period as u64)).await;
+    }
+
     pub fn now(&self) -> Now {
         Now(self.elapsed())
     }

@@ -25,7 +25,7 @@ impl FileHealth {
 impl Local {
     /// Reports a page that failed its check. Does nothing if damage is already suspected or confirmed.
     pub fn suspect_damage(&self, evidence: String) {
-        self.file_health.send_if_modified(|health| {
+        let is_new = self.file_health.send_if_modified(|health| {
             let is_new = *health == FileHealth::Sound;
             if is_new {
                 tracing::error!(error = evidence, "found a damaged page in the database file");
@@ -33,6 +33,9 @@ impl Local {
             }
             is_new
         });
+        if is_new {
+            self.suspicion_bell.ring();
+        }
     }
 
     /// Ends confirmed damage, because a snapshot has replaced the file. A suspicion is left to the scrubber.

@@ -17,6 +17,10 @@ use parking_lot::Mutex;
 /// Limit on the consecutive turns that a sender runs. Remaining inputs are left to the stage's thread.
 const TURNS_HERE_MAX: usize = 3;
 
+/// A stage's thread that sleeps at least this long is woken when a sender's turn leaves work that is due sooner.
+/// It exceeds every heartbeat interval.
+pub const LONG_SLEEP: Duration = Duration::from_secs(15);
+
 /// Whether a stage continues after a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flow {
@@ -58,7 +62,7 @@ struct Seat<I> {
     /// Set while a [`DeferredWake`] exists. The guard's owner will check the queue, so senders need not wake
     /// the stage's thread.
     is_wake_deferred: AtomicBool,
-    /// Whether the stage's thread sleeps without a timeout. Accessed under the lock of `stage`.
+    /// Whether the stage's thread sleeps for [`LONG_SLEEP`] or more. Accessed under the lock of `stage`.
     sleeps_long: AtomicBool,
 }
 
@@ -127,7 +131,7 @@ impl<I> Inlet<I> {
                 return self.unpark();
             }
             // The stage now has timed work, so its thread must wake up and set a timeout.
-            if stage.idle_for().is_some() && self.seat.sleeps_long.load(Ordering::Relaxed) {
+            if self.seat.sleeps_long.load(Ordering::Relaxed) && !is_long(stage.idle_for()) {
                 self.unpark();
             }
             drop(seat);
@@ -170,12 +174,16 @@ impl<I> Inlet<I> {
         let stage = seat.as_mut()?;
         if stage.turn() == Flow::Continue {
             let idle = stage.idle_for();
-            self.seat.sleeps_long.store(idle.is_none(), Ordering::Relaxed);
+            self.seat.sleeps_long.store(is_long(idle), Ordering::Relaxed);
             return Some(idle);
         }
         end(&mut seat);
         None
     }
+}
+
+fn is_long(idle: Option<Duration>) -> bool {
+    idle.is_none_or(|idle| idle >= LONG_SLEEP)
 }
 
 fn end<I>(seat: &mut Option<BoxedStage<I>>) {

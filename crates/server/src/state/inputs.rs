@@ -126,7 +126,7 @@ impl Proposal {
 /// Input of the log stage.
 pub enum LogInput {
     Persist(Persist),
-    /// The final commit index, sent when the raft stage stops.
+    /// A commit index that no write has carried. It is sent when no earlier write is pending.
     Commit(HardState),
     /// See [`RaftInput::SyncCommit`]. The entry at `index` is durable and committed.
     SyncCommit {
@@ -235,6 +235,8 @@ pub enum BackendInput {
     Defragment(DefragReply),
     /// Defragment, unless other maintenance is under way. Dropping the channel's sender cancels the copy.
     DefragmentAutomatically(oneshot::Receiver<()>),
+    /// Fold all earlier batches, so that the sizes of the file include them.
+    Fold(oneshot::Sender<()>),
     Hash(oneshot::Sender<FileHasher>),
     /// A `Snap` message to send together with the database file.
     SendSnapshot(Box<Message>),
@@ -255,7 +257,7 @@ impl BackendInput {
     /// Returns whether the input only serves a caller that no longer waits.
     pub fn is_abandoned(&self) -> bool {
         match self {
-            BackendInput::AwaitCompaction(done) => done.is_closed(),
+            BackendInput::AwaitCompaction(done) | BackendInput::Fold(done) => done.is_closed(),
             BackendInput::Hash(done) => done.is_closed(),
             BackendInput::Snapshot(done) => done.is_closed(),
             _ => false,

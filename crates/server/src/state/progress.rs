@@ -119,6 +119,7 @@ pub struct FileProgress {
     open_reads: AtomicI64,
     /// Bytes of applied entries that the database file does not hold yet.
     unfolded_bytes: AtomicU64,
+    is_fold_postponed: AtomicBool,
     defragmenting: AtomicBool,
     pub pins: FilePins,
 }
@@ -153,6 +154,15 @@ impl FileProgress {
 
     pub fn subtract_unfolded(&self, bytes: u64) {
         self.unfolded_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    /// Returns whether the sizes lack writes that are older than the batch interval, because their fold is postponed.
+    pub fn is_fold_postponed(&self) -> bool {
+        self.is_fold_postponed.load(Ordering::Relaxed)
+    }
+
+    pub fn set_fold_postponed(&self, on: bool) {
+        self.is_fold_postponed.store(on, Ordering::Relaxed);
     }
 
     pub fn is_defragmenting(&self) -> bool {

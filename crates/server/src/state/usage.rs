@@ -6,7 +6,10 @@ use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use usage::{ClientWrites, Report};
+
+use crate::background::Bell;
 
 /// The latest usage report, which the usage worker writes. Empty until that worker has counted the store once.
 #[derive(Default)]
@@ -16,6 +19,11 @@ pub struct Usage {
     pub clients: Mutex<ClientWrites>,
     /// Set by the apply stage before it publishes the view of the member's first snapshot.
     pub has_snapshot: AtomicBool,
+    /// Whether a client has asked for the report since the worker's last turn.
+    pub was_asked: AtomicBool,
+    /// Whether the worker takes its turns rarely, because the store is quiet. Ringing `bell` starts a turn at once.
+    pub is_resting: watch::Sender<bool>,
+    pub bell: Bell,
 }
 
 impl Usage {

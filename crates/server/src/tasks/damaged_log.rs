@@ -21,7 +21,7 @@ pub async fn make_damage_obsolete(server: Server, local: Arc<Local>, files: Arc<
     let health = &files.log_health;
     loop {
         let mut pause = POLL;
-        sleep(pause).await;
+        local.clock.next_beat(POLL).await;
         while let Some(damage) = health.damage() {
             server.conditions().replace(ConditionKind::DamagedLog, [describe(&server, damage)]);
             if local.may_set_log_aside() {

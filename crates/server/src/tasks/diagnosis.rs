@@ -6,11 +6,11 @@ use crate::requests::server::Server;
 
 /// A fraction of the default election timeout, which is the shortest duration in the definition of any
 /// condition.
-const INTERVAL: Duration = Duration::from_millis(250);
+const INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn diagnose_periodically(server: Server) {
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        server.next_beat(INTERVAL).await;
         server.diagnose();
     }
 }

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use membership::{Cluster, Machine, Member, MemberId, Repair};
 use mvcc::{KvHash, Revision};
-use tokio::time::sleep;
 
 use crate::network::AskError;
 use crate::requests::server::Server;
@@ -42,7 +41,7 @@ pub async fn compare_hashes(server: Server, local: Arc<Local>) {
     // When to ask the peers again; `None` once all of them agree on the newest hash.
     let mut due = None;
     loop {
-        sleep(POLL).await;
+        local.clock.next_beat(POLL).await;
         let own = server.kept_hashes().hashes;
         let newest = own.first().copied();
         if hashes.insert(local.member_id, own).unwrap_or_default().first() != newest.as_ref() {

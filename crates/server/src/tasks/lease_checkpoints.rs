@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use apply::Command;
 use proto::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest};
-use tokio::time::{MissedTickBehavior, interval};
 
 use crate::requests::server::Server;
 use crate::state::shared::{Local, Store};
@@ -15,10 +14,8 @@ pub async fn checkpoint_leases(server: Server, local: Arc<Local>, store: Arc<Sto
     if local.config.lease_checkpoint_interval.is_none() {
         return;
     }
-    let mut ticks = interval(LEASE_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
+        local.clock.next_beat(LEASE_INTERVAL).await;
         let term = server.raft().term();
         let due = store.lessor.with_lock(|lessor| lessor.due_checkpoints(local.clock.now())).await;
         if due.is_empty() {

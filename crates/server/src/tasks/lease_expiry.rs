@@ -8,8 +8,8 @@ use lease::LeaseId;
 use proto::etcdserverpb::LeaseRevokeRequest;
 use raft::Term;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval};
 
+use crate::background::offload::INLINE_ITEMS_MAX;
 use crate::error::Error;
 use crate::requests::server::Server;
 use crate::state::shared::{Local, Store};
@@ -20,12 +20,20 @@ pub const LEASE_INTERVAL: Duration = Duration::from_millis(500);
 /// Limit on concurrent revokes. Source: etcd `server/etcdserver/server.go`.
 const REVOKES_MAX: usize = 16;
 
+/// The records of a lease with at least this many keys are read before its revoke is proposed.
+const WARMED_KEYS_MIN: usize = 32;
+/// Other leases expire late by up to this time.
+const WARMING_TIME_MAX: Duration = Duration::from_millis(250);
+
 /// Revokes expired leases while this member leads.
 pub async fn expire_leases(server: Server, local: Arc<Local>, store: Arc<Store>) {
-    let mut ticks = interval(LEASE_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut last_round = local.clock.elapsed();
     loop {
-        ticks.tick().await;
+        // After a long round, the next one is due already.
+        if local.clock.elapsed() - last_round < LEASE_INTERVAL {
+            local.clock.next_beat(LEASE_INTERVAL).await;
+        }
+        last_round = local.clock.elapsed();
         let term = server.raft().term();
         let expired = store.lessor.with_lock(|lessor| lessor.expired(local.clock.now())).await;
         if expired.is_empty() {
@@ -44,14 +52,23 @@ pub async fn expire_leases(server: Server, local: Arc<Local>, store: Arc<Store>)
             if revokes.len() >= REVOKES_MAX {
                 revokes.join_next().await;
             }
-            revokes.spawn(revoke_expired(server.clone(), id, term));
+            revokes.spawn(revoke_expired(server.clone(), local.clone(), store.clone(), id, term));
         }
         revokes.join_all().await;
     }
 }
 
 /// Revokes a lease that expired in `term`. A later leader, even this member again, may have renewed it.
-async fn revoke_expired(server: Server, id: LeaseId, term: Term) {
+async fn revoke_expired(server: Server, local: Arc<Local>, store: Arc<Store>, id: LeaseId, term: Term) {
+    // Watchers get the deleted values. Kubernetes' events are an hour old by now, and all writes would wait while the
+    // apply stage reads a thousand of them from the disk.
+    let keys: Vec<_> =
+        store.lessor.with_lock(|lessor| lessor.keys(id).take(INLINE_ITEMS_MAX).cloned().collect()).await;
+    if keys.len() >= WARMED_KEYS_MIN {
+        // A damaged record is reported if a watcher needs it.
+        let warming = local.background.run("warm", move || store.views.load().warm(&keys).ok());
+        tokio::time::timeout(WARMING_TIME_MAX, warming).await.ok();
+    }
     let revoke = Command::LeaseRevoke(LeaseRevokeRequest { id: id.0 });
     match server.as_root().propose_as_leader(term, revoke).await {
         Ok(_) => server.metrics().server.lease_expired.inc(),

@@ -10,7 +10,7 @@ const VALIDITY: Duration = Duration::from_secs(1);
 
 pub async fn expire_periodically(local: Arc<Local>) {
     loop {
-        tokio::time::sleep(VALIDITY).await;
+        local.clock.next_beat(VALIDITY).await;
         local.page_checks.expire();
     }
 }

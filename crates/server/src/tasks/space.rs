@@ -71,7 +71,7 @@ pub async fn follow_policy(server: Server, local: Arc<Local>, files: Arc<Files>)
                 Action::Save(samples) => revision_times::save(&local, samples, now()).await,
             }
         }
-        tokio::time::sleep(INTERVAL).await;
+        local.clock.next_beat(INTERVAL).await;
     }
 }
 

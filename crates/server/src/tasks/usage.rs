@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use usage::{Report, Tracker};
 
-use crate::background::{DutyCycle, Pace, Worker};
+use crate::background::{Bell, DutyCycle, Pace, Worker};
 use crate::state::metrics::UsageMetrics;
 use crate::state::shared::{Local, Store};
 
@@ -21,17 +21,31 @@ const TURN_INTERVAL: Duration = Duration::from_secs(1);
 const BUSY_WRITES_PER_SEC: u64 = 10_000;
 const BUSY_TURN_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Below this write rate the worker rests between turns.
+const QUIET_WRITES_PER_SEC: u64 = 20;
+const REST: Duration = Duration::from_secs(5);
+
+/// The worker does not rest until this long after the start, a higher write rate, or a request for the report.
+const ALERT_TIME: Duration = Duration::from_secs(5);
+
 pub struct UsageWorker {
     local: Arc<Local>,
     store: Arc<Store>,
     tracker: Tracker,
-    /// The pause before the current turn.
-    interval: Duration,
+    last_turn: Duration,
+    alert_until: Duration,
 }
 
 impl UsageWorker {
     pub fn new(local: Arc<Local>, store: Arc<Store>) -> UsageWorker {
-        UsageWorker { local, store, tracker: Tracker::default(), interval: TURN_INTERVAL }
+        let now = local.clock.elapsed();
+        UsageWorker {
+            local,
+            store,
+            tracker: Tracker::default(),
+            last_turn: now,
+            alert_until: now + ALERT_TIME,
+        }
     }
 
     /// Publishes the report and its metrics. Returns the number of writes since the previous report.
@@ -53,6 +67,10 @@ impl Worker for UsageWorker {
         DutyCycle::THROTTLED
     }
 
+    fn bell(&self) -> Option<&Bell> {
+        Some(&self.store.usage.bell)
+    }
+
     fn turn(&mut self, pace: &mut Pace) -> ControlFlow<(), Duration> {
         let now = self.local.clock.elapsed();
         let clients = std::mem::take(&mut *self.store.usage.clients.lock());
@@ -61,9 +79,18 @@ impl Worker for UsageWorker {
         }
         let report = self.tracker.turn(&self.store.views, &clients, now, &mut || pace.after_step())?;
         let writes = report.map_or(0, |report| self.publish(report));
-        let is_busy = writes > BUSY_WRITES_PER_SEC * self.interval.as_secs();
-        self.interval = if is_busy { BUSY_TURN_INTERVAL } else { TURN_INTERVAL };
-        ControlFlow::Continue(self.interval)
+        let secs = (now - std::mem::replace(&mut self.last_turn, now)).as_secs().max(1);
+        let was_asked = self.store.usage.was_asked.swap(false, Ordering::Relaxed);
+        if was_asked || writes >= QUIET_WRITES_PER_SEC * secs {
+            self.alert_until = now + ALERT_TIME;
+        }
+        let is_resting = now >= self.alert_until;
+        self.store.usage.is_resting.send_replace(is_resting);
+        ControlFlow::Continue(match writes {
+            _ if is_resting => REST,
+            _ if writes > BUSY_WRITES_PER_SEC * secs => BUSY_TURN_INTERVAL,
+            _ => TURN_INTERVAL,
+        })
     }
 }
 

@@ -325,7 +325,7 @@ fn a_member_over_its_quota_raises_an_alarm_whoever_writes() {
     runtime().block_on(async {
         let smaller = |config: Config| {
             let quota_backend_bytes = if config.name == "m2" { 2 << 20 } else { 0 };
-            Config { quota_backend_bytes, backend_batch_interval: Duration::from_millis(1), ..config }
+            Config { quota_backend_bytes, backend_batch_interval: Some(Duration::from_millis(1)), ..config }
         };
         let cluster = Cluster::configured(3, smaller).await;
         let server = cluster.server(0);

@@ -111,7 +111,7 @@ pub const FLAGS: &[Flag] = &[
         "backend-batch-interval",
         Section::Member,
         |s| Slot::Duration(&mut s.backend_batch_interval),
-        "Maximum time before applied entries are written to the database file (0 means 100ms).",
+        "Maximum time before applied entries are written to the database file (0 means 100ms, or up to 5s for a steady trickle of small writes).",
     ),
     Flag::new(
         "backend-batch-limit",

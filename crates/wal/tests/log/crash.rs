@@ -70,6 +70,7 @@ impl History {
     }
 
     fn prepare(&mut self) {
+        self.wal.set_reserving(wal::Reserving::Segments).unwrap();
         let mut preparation = self.wal.start_preparation().unwrap().unwrap();
         while !preparation.step().unwrap() {}
         self.wal.finish_preparation(preparation).unwrap();

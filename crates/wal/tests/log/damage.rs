@@ -53,6 +53,8 @@ const ROOMY: Options = Options { segment_bytes: 64 << 10, zero_ahead_bytes: 0 };
 fn one_segment(count: u64) -> (MemDisk, Vec<usize>) {
     let disk = new_disk();
     let mut wal = create(&disk, ROOMY);
+    wal.set_reserving(wal::Reserving::Segments).unwrap();
+    wal.reserve().unwrap();
     let end = || trimmed(&disk.read(&SegmentName::FIRST.path_in(dir())).unwrap()).len().next_multiple_of(8);
     // The first snapshot record ends in zeros.
     wal.append(Some(&state(1, 42, 1)), &[entry(1, 1, 300)]).unwrap();
@@ -309,7 +311,7 @@ proptest! {
         }
         if keep_header {
             let header = disk.read(&path).unwrap();
-            bytes.splice(..0, header[..72].iter().copied());
+            bytes.splice(..0, header.into_iter().chain([0; 72]).take(72));
         }
         disk.write(&path, &bytes).unwrap();
         let _ = wal::probe(&disk, dir());

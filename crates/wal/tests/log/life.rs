@@ -20,7 +20,7 @@ fn a_new_log_has_a_header_and_nothing_else() {
     assert_eq!(wal.tail(), SegmentName::FIRST);
     wal.close().unwrap();
     let bytes = disk.read(&SegmentName::FIRST.path_in(dir())).unwrap();
-    assert_eq!(bytes.len(), 64_000_000, "preallocated as etcd does");
+    assert_eq!(bytes.len(), 8_000_000, "one step is reserved");
 
     let (wal, recovered) = open(&disk, Options::default()).unwrap();
     assert_eq!(found(&recovered), expected(&[]));
@@ -150,9 +150,54 @@ fn the_first_write_to_a_zeroed_page_covers_all_of_it() {
 }
 
 #[test]
+fn a_quiet_log_grows_in_steps_and_a_busy_one_takes_its_whole_segment() {
+    let (disk, options) = (new_disk(), Options { segment_bytes: 80_000, zero_ahead_bytes: 512 });
+    let length = || disk.read(&SegmentName::FIRST.path_in(dir())).unwrap().len() as u64;
+    let mut wal = create(&disk, options);
+    for index in 1..=30 {
+        wal.append(Some(&state(1, 0, 0)), &[entry(1, index, 1000)]).unwrap();
+        wal.sync().unwrap();
+        wal.reserve().unwrap();
+        assert!((5_000..=10_000).contains(&wal.tail_room_bytes()), "{}", wal.tail_room_bytes());
+        assert_eq!(length(), wal.synced_end().offset + wal.tail_room_bytes());
+    }
+    let before = length();
+    drop(wal);
+    let (mut wal, recovered) = open(&disk, options).unwrap();
+    assert_eq!((recovered.entries.len(), length()), (30, before));
+    wal.set_reserving(Reserving::Segments).unwrap();
+    wal.reserve().unwrap();
+    assert_eq!(length(), 80_000);
+}
+
+#[test]
+fn a_commit_index_written_without_a_sync_outlives_the_process_and_is_not_doubled() {
+    for continues in [false, true] {
+        let disk = new_disk();
+        let mut wal = create(&disk, small());
+        wal.append(Some(&state(1, 0, 0)), &[entry(1, 1, 10)]).unwrap();
+        wal.sync().unwrap();
+        let syncs = disk.calls(FaultPoint::Sync);
+        wal.append(Some(&state(1, 0, 1)), &[]).unwrap();
+        wal.write_unsynced().unwrap();
+        assert_eq!(disk.calls(FaultPoint::Sync), syncs);
+        if continues {
+            wal.append(None, &[entry(1, 2, 10)]).unwrap();
+            wal.sync().unwrap();
+        }
+        drop(wal);
+        let (_, recovered) = open(&disk, small()).unwrap();
+        assert_eq!((recovered.hard_state, recovered.repair), (state(1, 0, 1), None));
+        assert_eq!(recovered.entries.len(), 1 + usize::from(continues));
+    }
+}
+
+#[test]
 fn a_prepared_file_becomes_the_next_segment() {
     let disk = new_disk();
     let mut wal = create(&disk, Options { segment_bytes: 2_500_000, zero_ahead_bytes: 4096 });
+    assert!(wal.start_preparation().unwrap().is_none(), "a quiet log has no spare");
+    wal.set_reserving(Reserving::Segments).unwrap();
     let mut preparation = wal.start_preparation().unwrap().unwrap();
     assert!(wal.start_preparation().unwrap().is_none(), "one at a time");
     assert!(!preparation.step().unwrap());
@@ -245,6 +290,7 @@ fn a_log_that_gives_up_its_spare_or_cannot_reserve_a_segment_goes_on() {
     for gives_up in [true, false] {
         let disk = new_disk();
         let mut wal = create(&disk, small());
+        wal.set_reserving(Reserving::Segments).unwrap();
         if gives_up {
             let mut spare = wal.start_preparation().unwrap().unwrap();
             while !spare.step().unwrap() {}
@@ -254,7 +300,8 @@ fn a_log_that_gives_up_its_spare_or_cannot_reserve_a_segment_goes_on() {
             assert_eq!((wal.spare_bytes(), disk.list(dir()).unwrap().len()), (0, 1));
             assert!(wal.start_preparation().unwrap().is_none());
         } else {
-            disk.inject(Fault::enospc(FaultPoint::SetLen).on("next-"));
+            disk.inject(Fault::enospc(FaultPoint::SetLen));
+            assert!(wal.reserve().unwrap_err().is_storage_full());
         }
         assert!(wal.tail_room_bytes() > 0);
         let entries = [entry(1, 1, 3000), entry(1, 2, 10)];
@@ -262,7 +309,8 @@ fn a_log_that_gives_up_its_spare_or_cannot_reserve_a_segment_goes_on() {
             wal.append(Some(&state(1, 0, 0)), std::slice::from_ref(entry)).unwrap();
             wal.sync().unwrap();
         }
-        assert_eq!((segment_names(&disk).len(), wal.tail_room_bytes()), (2, 0));
+        assert_eq!(segment_names(&disk).len(), 2);
+        assert!(wal.tail_room_bytes() <= small().zero_ahead_bytes);
         drop(wal);
         assert_eq!(open(&disk, small()).unwrap().1.entries, entries);
     }

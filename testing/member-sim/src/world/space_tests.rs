@@ -116,9 +116,17 @@ impl Script {
 async fn the_usage_worker_runs_in_simulated_time() {
     let mut script = Script::start(&[Maintenance::Auto]).await;
     assert_eq!(script.put("counted").await, Ok(()));
-    script.wait(2).await;
+    script.wait(6).await;
     let server = script.server(0);
-    assert_eq!(server.usage().unwrap().revision, server.view().revision());
+    let is_current = || server.usage().unwrap().revision == server.view().revision();
+    assert!(is_current());
+    // The worker rests by now, but a request for the report wakes it.
+    for _ in 0..3 {
+        script.wait(12).await;
+        assert_eq!(script.put("counted").await, Ok(()));
+        script.run(server.update_usage()).await;
+        assert!(is_current());
+    }
 }
 
 #[tokio::test(start_paused = true)]

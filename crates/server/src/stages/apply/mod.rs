@@ -22,7 +22,6 @@ use replay::tables::file_write;
 use storage::{Applied, v2_store};
 use tokio::runtime::Handle;
 
-use crate::background::DutyCycle;
 use crate::error::Error;
 use crate::stages::commit_notices::CommitNotices;
 use crate::state::failure::FailureKind;
@@ -36,10 +35,6 @@ pub use conf_change::member_change_of;
 
 /// A batch takes no more input once it has this many entries. Bounds the latency of its first entry.
 const ENTRIES_PER_BATCH: usize = 4096;
-
-/// A follower with more unapplied entries than this is catching up. Normal load never gets this far, because
-/// proposals are already rejected at a smaller number of unapplied entries.
-const FAR_BEHIND: u64 = 10_000;
 
 /// Each turn removes the compacted history of about this many keys from the key index.
 const INDEX_SLICE: usize = 512;
@@ -253,16 +248,12 @@ impl ApplyStage {
             return Ok(());
         }
         let term_before = self.applied.term;
-        let mut pace = self.is_far_behind().then(|| self.shared.local.background.pace(DutyCycle::THROTTLED));
         let mut bytes = 0;
         for entry in entries {
             let entry_bytes = entry.data.len() + ENTRY_OVERHEAD_BYTES;
             self.unreported_bytes += entry_bytes;
             bytes += entry_bytes as u64;
             self.apply_entry(entry)?;
-            if let Some(pace) = &mut pace {
-                pace.after_unstoppable_step();
-            }
         }
         // This holds after applying entries, but not right after an installation: a received database file
         // may be ahead of raft's commit index.
@@ -284,15 +275,6 @@ impl ApplyStage {
             shared.files.database.unfolded_bytes() > UNFOLDED_BYTES_MAX
                 && shared.local.stop.borrow().is_none()
         });
-    }
-
-    /// Returns whether this is a follower that is catching up after a restart or a snapshot. Such a follower
-    /// is throttled, to leave CPU time to the members that serve. A leader or lone member is never throttled,
-    /// because clients wait for it.
-    fn is_far_behind(&self) -> bool {
-        let shared = &self.shared;
-        let behind = shared.consensus.raft.committed().distance_from(self.applied.index);
-        behind > FAR_BEHIND && !shared.consensus.is_leader() && !shared.consensus.is_alone()
     }
 
     /// Repeats or fails the pending proposals of earlier terms, so that their clients need not wait for a timeout.
@@ -382,7 +364,7 @@ impl ApplyStage {
             conf_state,
             compaction: effects.compaction,
         };
-        self.shared.files.batches_to_backend.send(batch).ok();
+        self.shared.files.batches_to_backend.send(Box::new(batch)).ok();
         // Publish the applied index only after sending the batch. A caller that sees the index may rely on
         // the backend having the batch.
         self.shared.consensus.raft.set_applied(self.applied.index, self.applied.term);

@@ -1,7 +1,5 @@
 //! Sends the database file to a follower as a snapshot, and installs one received from the leader.
 
-use std::cell::RefCell;
-
 use bolt::Db;
 use crossbeam_channel::Sender;
 use disk::OpenMode;
@@ -10,7 +8,7 @@ use raft::{Index, Message, Snapshot, SnapshotMetadata, SnapshotStatus};
 use storage::{ReplaceError, applied, make_buckets, v2_store};
 
 use super::{BackendStage, Mode, options, seal};
-use crate::background::{DutyCycle, Pace};
+use crate::background::DutyCycle;
 use crate::stages::backend::restore;
 use crate::state::inputs::{Installed, RaftInput};
 use crate::state::snapshot_reader::SnapshotReader;
@@ -54,8 +52,7 @@ impl BackendStage {
     pub(super) fn install(&mut self, index: Index, done: Sender<Installed>) {
         self.abandon_defrag();
         self.waiting.clear();
-        self.waiting_ops = 0;
-        self.waiting_since = None;
+        self.cadence.restart(&[], self.local.clock.elapsed());
         self.folded = None;
         self.compaction = None;
         self.next_compactions.clear();
@@ -73,17 +70,14 @@ impl BackendStage {
         }
     }
 
-    /// Reads the state from the installed file, and seals it, in a throttled background job. Indexing all keys takes
-    /// much CPU time and must not delay other work on this machine.
+    /// Reads the state from the installed file, and seals it, in a background job. It makes no pauses, because the
+    /// cluster has no spare member until it ends.
     fn read_installed(&self, done: Sender<Installed>) {
         let (db, path, local) = (self.db.clone(), self.path.clone(), self.local.clone());
-        let read = move |pace: &mut Pace| {
-            let pace = RefCell::new(pace);
-            let this_thread =
-                |_, work: &mvcc::Work<'_>| work(&mut || pace.borrow_mut().after_unstoppable_step());
+        let read = move || {
             let tx = db.begin_read();
             let restored = restore::parts(&tx, &path, &local.config)
-                .and_then(|parts| parts.with_keys(tx, &path, &this_thread))
+                .and_then(|parts| parts.with_keys(tx, &path))
                 .and_then(|restored| match seal(&db, &restored.state.store, &*local.disk, &local.config) {
                     Ok(()) => Ok(restored),
                     Err(error) => Err(format!("add checksums to {}: {error}", path.display())),
@@ -91,14 +85,13 @@ impl BackendStage {
             drop(db);
             done.send(restored).ok();
         };
-        let background = self.local.background;
-        let started = background.start_with("install", DutyCycle::THROTTLED, read, |read, pace| read(pace));
+        let started = self.local.background.start_with("install", DutyCycle::Full, read, |read, _| read());
         if let Err((error, read)) = started {
             tracing::warn!(
                 %error,
                 "failed to start a thread; the backend reads the installed snapshot itself"
             );
-            read(&mut background.pace(DutyCycle::THROTTLED));
+            read();
         }
     }
 

@@ -1,6 +1,6 @@
 //! The backend stage: owns the database file, which is a checkpoint of the write-ahead log.
 //!
-//! It folds batches from the apply stage into the file when the batch interval or limit is reached. No put
+//! It folds batches from the apply stage into the file when [`cadence`] says so. No put
 //! waits for a fold. Between folds the stage deletes compacted records in slices. Hashing, reading a snapshot
 //! and copying for a defragmentation run on other threads.
 //!
@@ -18,6 +18,7 @@
 //!   requeues a running defragmentation. Other inputs, except `Stop`, wait until the apply stage has switched
 //!   to the new file.
 
+mod cadence;
 mod commit;
 mod compaction;
 mod copy;
@@ -54,24 +55,25 @@ use crate::state::inputs::{BackendInput, Batch, LogInput, RaftInput};
 use crate::state::open_database::OpenDatabase;
 use crate::state::shared::{Consensus, Files, Local, Shared, Store};
 use crate::state::snapshot_reader::SnapshotReader;
+use cadence::Cadence;
 use compaction::Compaction;
 use defrag::{Defrag, DefragRequest};
 
 pub(crate) use copy::copy_to;
 pub(crate) use open::{options, seal, warn_of_small_mapping};
 
-/// How many times per batch interval the waiting batches are checked against the batch limit.
-const POLLS_PER_INTERVAL: u32 = 4;
+/// The longest time between two turns.
+const IDLE: Duration = Duration::from_secs(1);
 
-/// The longest time between two turns, and between two measurements of the disks' free space.
-const IDLE: Duration = Duration::from_millis(250);
+/// A turn measures the disks' free space if the last measurement is this old.
+const MEASUREMENT_AGE_MAX: Duration = Duration::from_millis(250);
 
 /// How often the stage checks whether the log has synced the entries of a batch that is due.
 const SYNC_POLL: Duration = Duration::from_millis(2);
 
 /// The backend's connections to the other stages.
 pub struct Queues {
-    pub batches: Receiver<Batch>,
+    pub batches: Receiver<Box<Batch>>,
     pub inputs: Receiver<BackendInput>,
     pub to_log: Inlet<LogInput>,
 }
@@ -85,17 +87,14 @@ pub struct BackendStage {
     store: Arc<Store>,
     files: Arc<Files>,
     /// From the apply stage. Only the first batch after a fold wakes the thread: see [`Self::next_input`].
-    batches: Receiver<Batch>,
+    batches: Receiver<Box<Batch>>,
     inputs: Receiver<BackendInput>,
     /// Received inputs, oldest first, each with the index up to which the log must be synced first.
     held: VecDeque<(Index, BackendInput)>,
     to_log: Inlet<LogInput>,
     to_raft: Inlet<RaftInput>,
     waiting: Vec<Batch>,
-    /// Number of puts and deletes in `waiting`.
-    waiting_ops: usize,
-    /// When the oldest batch in `waiting` arrived.
-    waiting_since: Option<Duration>,
+    cadence: Cadence,
     /// The newest record folded into the database file.
     folded: Option<RevisionPair>,
     compaction: Option<Compaction>,
@@ -173,8 +172,7 @@ impl BackendStage {
             to_log,
             to_raft: shared.consensus.to_raft.clone(),
             waiting: Vec::new(),
-            waiting_ops: 0,
-            waiting_since: None,
+            cadence: Cadence::new(&shared.local.config),
             folded: None,
             compaction,
             next_compactions: VecDeque::new(),
@@ -249,9 +247,10 @@ impl BackendStage {
         }
         self.cancel_automatic_defrag_when_unwanted();
         self.finish_defrag_when_copied()?;
-        if self.fold_is_due() {
+        if !self.mode.is_installing() && self.cadence.is_due(self.local.clock.elapsed()) {
             self.fold()?;
         }
+        self.files.database.set_fold_postponed(self.cadence.is_postponed(self.local.clock.elapsed()));
         self.compact_when_due()?;
         self.answer_compaction_waiters();
         self.start_defrag_when_due();
@@ -262,14 +261,12 @@ impl BackendStage {
         Ok(Flow::Continue)
     }
 
-    /// Waits for an input, the first batch, or the next deadline. Further batches are polled a few times per
-    /// batch interval, because waking the thread would cost more than handling the batch.
+    /// Waits for an input, the first batch, or the next deadline. Further batches are polled, because waking the thread
+    /// would cost more than handling the batch.
     fn next_input(&mut self) -> Result<BackendInput, RecvTimeoutError> {
         let wait = self.time_to_next_task();
         if !self.waiting.is_empty() {
-            return self
-                .inputs
-                .recv_timeout(wait.min(self.local.config.backend_batch_interval / POLLS_PER_INTERVAL));
+            return self.inputs.recv_timeout(wait);
         }
         let mut first = None;
         let input = select! {
@@ -281,14 +278,14 @@ impl BackendStage {
             default(wait) => Err(RecvTimeoutError::Timeout),
         };
         if let Some(batch) = first {
-            self.enqueue_batch(batch);
+            self.enqueue_batch(*batch);
         }
         input
     }
 
     fn receive_batches(&mut self) {
         while let Ok(batch) = self.batches.try_recv() {
-            self.enqueue_batch(batch);
+            self.enqueue_batch(*batch);
         }
     }
 
@@ -297,9 +294,8 @@ impl BackendStage {
     }
 
     fn insert_batch(&mut self, at: usize, batch: Batch) {
-        self.waiting_ops += batch.operations();
+        self.cadence.add(&batch, self.local.clock.elapsed());
         self.waiting.insert(at, batch);
-        self.waiting_since.get_or_insert_with(|| self.local.clock.elapsed());
     }
 
     /// Returns the number of waiting batches whose entries the log has synced.
@@ -325,10 +321,8 @@ impl BackendStage {
 
     fn time_to_next_task(&self) -> Duration {
         const COPYING: Duration = Duration::from_millis(20);
-        let interval = self.local.config.backend_batch_interval;
         let now = self.local.clock.elapsed();
-        let fold =
-            self.waiting_since.map_or(IDLE, |since| interval.saturating_sub(now.saturating_sub(since)));
+        let fold = self.cadence.next_check_in(now).unwrap_or(IDLE);
         // A fold that is still due after a turn waits for the log.
         let fold = if fold.is_zero() || !self.held.is_empty() { SYNC_POLL } else { fold };
         // Compactions pause during a defragmentation.
@@ -380,6 +374,10 @@ impl BackendStage {
                 self.request_defrag(reply);
             }
             BackendInput::DefragmentAutomatically(wanted) => self.automatic_request = Some(wanted),
+            BackendInput::Fold(done) => {
+                self.fold()?;
+                done.send(()).ok();
+            }
             BackendInput::Hash(done) => {
                 self.fold()?;
                 let revision = self.store.views.load().revision();
@@ -411,23 +409,15 @@ impl BackendStage {
         Ok(())
     }
 
-    fn fold_is_due(&self) -> bool {
-        let config = &self.local.config;
-        !self.mode.is_installing()
-            && self.waiting_since.is_some_and(|since| {
-                self.waiting_ops >= config.backend_batch_limit
-                    || self.local.clock.elapsed().saturating_sub(since) >= config.backend_batch_interval
-            })
-    }
-
     /// Writes the synced batches in one transaction, then lets the views read them from the database file.
     fn fold(&mut self) -> bolt::Result<()> {
         let mut batches: Vec<Batch> = self.waiting.drain(..self.synced_batches()).collect();
         if batches.is_empty() {
             return Ok(());
         }
-        self.waiting_ops = self.waiting.iter().map(Batch::operations).sum();
-        self.waiting_since = (!self.waiting.is_empty()).then(|| self.local.clock.elapsed());
+        let now = self.local.clock.elapsed();
+        self.cadence.charge(now);
+        self.cadence.restart(&self.waiting, now);
         let mut tx = self.db.begin_write()?;
         let buckets = Buckets::open(&mut tx)?;
         write_batches(&mut tx, &buckets, &batches)?;
@@ -476,7 +466,7 @@ impl BackendStage {
         let config = &self.local.config;
         let (file_disk, log_disk) =
             (self.local.disk.capacity(&config.snap_dir()), self.local.disk.capacity(&config.wal_dir()));
-        self.next_measurement = self.local.clock.elapsed() + IDLE;
+        self.next_measurement = self.local.clock.elapsed() + MEASUREMENT_AGE_MAX;
         // The room is not updated during an installation, because the count of tombstones still describes the
         // old database file.
         if !self.mode.is_installing() {

@@ -8,7 +8,7 @@ use apply::{Alarms, State};
 use bolt::ReadTx;
 use lease::{CheckpointPolicy, Lessor};
 use membership::{Cluster, Version};
-use mvcc::{CompactionsOnFile, Store, Workers};
+use mvcc::{CompactionsOnFile, Store, Work};
 use replay::tables::{self, STORAGE_VERSION_MAX};
 use storage::{Applied, FileSource};
 
@@ -30,9 +30,10 @@ pub struct Parts {
 }
 
 impl Parts {
-    /// Completes the state by reading all keys on `workers`, which may take long. `path` is only for error
+    /// Completes the state by reading all keys on all cores, which may take long. `path` is only for error
     /// messages.
-    pub fn with_keys(self, tx: ReadTx, path: &Path, workers: &Workers<'_>) -> Result<Restored, String> {
+    pub fn with_keys(self, tx: ReadTx, path: &Path) -> Result<Restored, String> {
+        let workers = &|limit, work: &Work<'_>| disk::on_all_cores("index", limit, &|| work(&mut || ()));
         let Parts { storage_version, cluster, applied, alarms, auth, mut lessor, compactions } = self;
         let source = Arc::new(FileSource::new(tx).map_err(|error| with_path(path, &error))?);
         let mut lost = 0_u64;

@@ -2,7 +2,7 @@
 //!
 //! A turn feeds the queued inputs to the core and then dispatches its output. Writes go to the log stage,
 //! committed entries to the apply stage, and confirmed reads to their callers. Messages that depend on no
-//! write are sent at once. On an idle member the thread wakes once per tick.
+//! write are sent at once. On an idle member the thread wakes once per tick, and on an idle lone one hardly at all.
 
 mod failover;
 mod memory;
@@ -34,7 +34,7 @@ use crate::network::Note;
 use crate::stages::commit_notices;
 use crate::state::answers::Matched;
 use crate::state::failure::FailureKind;
-use crate::state::inlet::{Flow, Inlet, TakesTurns};
+use crate::state::inlet::{Flow, Inlet, LONG_SLEEP, TakesTurns};
 use crate::state::inputs::{ApplyInput, BackendInput, LogInput, RaftInput};
 use crate::state::shared::{Consensus, InFlight, Local, Shared, Store};
 use parked::Parked;
@@ -48,6 +48,9 @@ const INPUTS_PER_TURN: usize = 1024;
 /// Proposals are batched until the end of a write to the log only while writes take less than this. A quorum of faster
 /// disks can commit them without this member's.
 const BATCHING_LATENCY_MAX: Duration = Duration::from_millis(10);
+
+/// The longest sleep of a lone leader. It sends no heartbeats, so its ticks only drop abandoned requests.
+const LONE_REST: Duration = LONG_SLEEP;
 
 /// Owner of the raft core.
 pub struct RaftStage {
@@ -84,7 +87,7 @@ pub struct RaftStage {
     notes: Vec<(MemberId, Note)>,
     /// The last acknowledgement sent to the leader, and its time.
     acknowledged: Option<(Acknowledgement, Duration)>,
-    /// A hard state that needed no sync. Its commit index goes into the log with the next write.
+    /// A hard state that needed no sync. Its commit index goes into the log with the next write or tick.
     late_commit: Option<HardState>,
     /// The index and configuration of a snapshot that the apply stage reported as applied before the log
     /// stage reported it as durable.
@@ -114,13 +117,17 @@ impl TakesTurns for RaftStage {
     }
 
     fn idle_for(&self) -> Option<Duration> {
-        Some(self.next_tick.saturating_sub(self.local.clock.elapsed()))
+        let has_nothing_to_time =
+            self.consensus.is_alone() && self.consensus.is_leader() && self.late_commit.is_none();
+        Some(if has_nothing_to_time {
+            LONE_REST
+        } else {
+            self.next_tick.saturating_sub(self.local.clock.elapsed())
+        })
     }
 
     fn end(mut self: Box<Self>) {
-        if let Some(late) = self.late_commit.take() {
-            self.send_to_log(LogInput::Commit(late));
-        }
+        self.write_late_commit();
         self.fail_reads(&Error::Stopped);
     }
 }
@@ -321,6 +328,7 @@ impl RaftStage {
                 );
             }
         }
+        self.write_late_commit();
         self.retry_reads();
         self.measure_links(now);
         self.report_links(now);
@@ -417,6 +425,14 @@ impl RaftStage {
         let last_entry = persist.entries.last().map(|entry| entry.index);
         self.unsynced.begin(self.local.clock.elapsed(), last_entry, persist.acknowledgement());
         self.send_to_log(LogInput::Persist(persist));
+    }
+
+    /// Passes on a commit index that no write has carried. `--force-new-cluster` drops the entries after the logged one,
+    /// and the database file may not have them yet.
+    fn write_late_commit(&mut self) {
+        if let Some(late) = self.late_commit.take() {
+            self.send_to_log(LogInput::Commit(late));
+        }
     }
 
     fn note_persisted(&mut self, ack: PersistAck) {

@@ -8,7 +8,7 @@ use membership::{ClusterId, Member, MemberId};
 use mvcc::{MvccError, SourceError};
 use tokio::sync::watch;
 
-use crate::background::Background;
+use crate::background::{Background, Bell};
 use crate::config::Config;
 use crate::error::Error;
 use crate::network::Network;
@@ -38,6 +38,8 @@ pub struct Local {
     pub page_checks: PageChecks,
     pub conditions: Conditions,
     pub file_health: watch::Sender<FileHealth>,
+    /// Wakes the scrubber when `file_health` has a new suspicion.
+    pub suspicion_bell: Bell,
     pub repair: RepairState,
     /// `Some` once the member begins to stop.
     pub stop: watch::Sender<Option<StopReason>>,

@@ -105,6 +105,6 @@ pub struct Files {
     /// Written by the member's backups, for `Status`. `None` without an archive.
     pub archive: ArcSwapOption<ArchiveStatus>,
     pub database_syncs: SlowSyncs,
-    pub batches_to_backend: Sender<Batch>,
+    pub batches_to_backend: Sender<Box<Batch>>,
     pub to_backend: Sender<BackendInput>,
 }

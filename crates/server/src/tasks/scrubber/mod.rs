@@ -20,15 +20,17 @@ use std::time::Duration;
 use bolt::Scrub;
 use wal::{BadSegment, LogCheck};
 
-use crate::background::{DutyCycle, Pace, Worker};
+use crate::background::{Bell, DutyCycle, Pace, Worker};
 use crate::state::damage::FileHealth;
 use crate::state::log_health::LogDamage;
 use crate::state::shared::{Consensus, Files, Local};
 use bad_page::Findings;
 use schedule::Slot;
 
-/// How often the scrubber looks for a suspicion.
+/// Between passes, the scrubber looks at its schedule a hundred times per interval, within these limits. The schedule
+/// follows the wall clock, which may jump.
 const POLL: Duration = Duration::from_millis(100);
+const POLL_MAX: Duration = Duration::from_secs(10);
 
 const STEP_BYTES: u64 = 1 << 20;
 
@@ -89,6 +91,10 @@ impl Worker for Scrubber {
         DutyCycle::Full
     }
 
+    fn bell(&self) -> Option<&Bell> {
+        Some(&self.local.suspicion_bell)
+    }
+
     fn turn(&mut self, _: &mut Pace) -> ControlFlow<(), Duration> {
         if self.local.stop.borrow().is_some() {
             return ControlFlow::Break(());
@@ -113,9 +119,10 @@ impl Worker for Scrubber {
         if let Some(pass) = self.pass.take_if(|pass| now >= pass.next_step) {
             self.pass = self.advance(pass, now);
         }
-        let pause =
-            self.pass.as_ref().map_or(POLL, |pass| pass.next_step.saturating_sub(self.local.clock.elapsed()));
-        ControlFlow::Continue(pause.min(POLL))
+        let rest = self.local.config.scrub_interval.map_or(POLL_MAX, |it| (it / 100).clamp(POLL, POLL_MAX));
+        let step =
+            self.pass.as_ref().map_or(rest, |pass| pass.next_step.saturating_sub(self.local.clock.elapsed()));
+        ControlFlow::Continue(step.min(if is_suspect { POLL } else { rest }))
     }
 }
 
