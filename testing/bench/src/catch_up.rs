@@ -4,15 +4,27 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use support::failure::{Failure, Outcome, ensure};
+use support::failure::{Failure, Outcome};
+use support::wait::Wait;
 
 use crate::Plan;
 use crate::cluster::Cluster;
 use crate::load::{Pool, Slice};
-use crate::results::{Figures, RATE, Run, figures};
+use crate::paced::puts_during;
+use crate::results::{Figures, RATE, REFUSED_PUTS, Run, figures};
 use crate::rows::fill;
-use crate::server::Server;
+use crate::server::{LARGE_QUOTA, LONG_ELECTION_TIMEOUT, Server};
 use crate::work::Put;
+
+pub const LARGE_ROW: &str = "catch-up10g";
+pub const TIME: &str = "time to catch up, s";
+pub const P99: &str = "catching up: p99 ms";
+
+/// The snapshot of [`LARGE_ROW`] has this many pods, which make 10 GiB in the database file.
+const PODS: u64 = 1_000_000;
+const POD_BYTES: usize = 10_000;
+/// The puts beside that snapshot: as many as the leases of 10,000 nodes.
+const PACED_PER_SECOND: u64 = 1_000;
 
 const CLIENTS: usize = 100;
 const CONNECTIONS: usize = 10;
@@ -22,7 +34,7 @@ const KEYS: u64 = 100_000;
 const MISSED: u64 = 25_000;
 /// How often the member is stopped.
 const ROUNDS: u32 = 3;
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_secs(900);
 /// Both servers pause log compaction for 30 s after sending a snapshot. A round within that time would not
 /// need a new snapshot.
 const LOG_HOLD: Duration = Duration::from_secs(32);
@@ -57,9 +69,52 @@ pub fn run(plan: &Plan, homes: &[&Path]) -> Outcome<Run> {
     Ok(seen.iter().map(|seen| summary(seen, rounds)).collect())
 }
 
+/// Measures one server after the other, and gives both the same rate of puts. The member is down while the store is loaded.
+pub fn run_large(plan: &Plan, homes: &[&Path]) -> Outcome<Run> {
+    let measure = |program: &std::path::PathBuf| {
+        let folders = homes.iter().cycle().take(plan.members).map(tempfile::tempdir_in);
+        let folders = folders.collect::<Result<Vec<_>, _>>()?;
+        let paths: Vec<_> = folders.iter().map(|folder| folder.path().to_owned()).collect();
+        let flags = [LONG_ELECTION_TIMEOUT, LARGE_QUOTA];
+        let mut cluster = Cluster { members: Server::start_cluster(program, &paths, plan, &flags)? };
+        let leader = cluster.leader()?;
+        let mut late = cluster.members.remove((leader + 1) % plan.members);
+        late.stop()?;
+        let leader = &cluster.members[cluster.leader()?];
+        let mut pool = Pool::open(&leader.endpoint, CONNECTIONS)?;
+        let (pods, mut put) = (plan.keys(PODS), Put::new("put/", 10_000, 869));
+        let mut load = Put::new("/registry/pods/default/", pods, POD_BYTES);
+        for tenth in 1..=10 {
+            pool.run(200, pods / 10, &mut load)?;
+            eprintln!("loaded {} of {pods} pods", pods / 10 * tenth);
+        }
+        let (target, begun) = (leader.status()?.raft_index, Instant::now());
+        let (seconds, puts) = puts_during(&leader.endpoint, &mut put, plan.sized(PACED_PER_SECOND), || {
+            late.start_again()?;
+            wait_until_applied(&late, target)?;
+            // The member has caught up once it has also applied the puts that came beside the snapshot.
+            wait_until_applied(&late, leader.status()?.raft_index)?;
+            Ok(begun.elapsed().as_secs_f64())
+        })?;
+        Ok(figures([
+            ("file, GiB", leader.file_mib() / 1024.0),
+            (TIME, seconds),
+            ("catching up: p50 ms", puts.latencies.quantile_ms(500)),
+            (P99, puts.latencies.quantile_ms(990)),
+            (REFUSED_PUTS, f64::from(puts.refused + puts.skipped)),
+        ]))
+    };
+    plan.programs.iter().map(measure).collect()
+}
+
+fn wait_until_applied(member: &Server, index: u64) -> Outcome {
+    Wait::up_to(PATIENCE).every(Duration::from_millis(20)).until_true("the member catches up", || {
+        Ok(member.status().is_ok_and(|status| status.raft_applied_index >= index))
+    })
+}
+
 fn summary(seen: &Measurements, rounds: u32) -> Figures {
-    let mut all =
-        figures([("time to catch up, s", seen.seconds / f64::from(rounds)), ("snapshots", seen.snapshots)]);
+    let mut all = figures([(TIME, seen.seconds / f64::from(rounds)), ("snapshots", seen.snapshots)]);
     for (name, slice) in [("quiet", &seen.quiet), ("catching up", &seen.beside)] {
         all.push((format!("{name}: puts {RATE}"), slice.per_second()));
         for (quantile, per_mille) in [("p50", 500), ("p99", 990), ("p99.9", 999)] {
@@ -101,18 +156,12 @@ fn put_until_caught_up(pool: &mut Pool, put: &mut Put, late: &Server, target: u6
         let has_caught_up = &has_caught_up;
         let watching = scope.spawn(move || {
             let begun = Instant::now();
-            while begun.elapsed() < PATIENCE {
-                if late.status().is_ok_and(|status| status.raft_applied_index >= target) {
-                    break;
-                }
-                std::thread::sleep(Duration::from_millis(20));
-            }
+            let outcome = wait_until_applied(late, target);
             has_caught_up.store(true, Ordering::Relaxed);
-            begun.elapsed()
+            outcome.map(|()| begun.elapsed())
         });
         let slice = pool.run_while(CLIENTS, put, |_| !has_caught_up.load(Ordering::Relaxed));
-        let seconds = watching.join().map_err(|_| Failure("the watching thread panicked".to_owned()))?;
-        ensure!(seconds < PATIENCE, "a member did not catch up within {PATIENCE:?}");
+        let seconds = watching.join().map_err(|_| Failure("the watching thread panicked".to_owned()))??;
         Ok((slice?, seconds.as_secs_f64()))
     })
 }

@@ -87,46 +87,7 @@ fn rounds(pool: &mut Pool, put: &mut Put, count: u64) -> Outcome<Slice> {
     Ok(slice)
 }
 
-/// Counts the events (field 11) in an encoded `WatchResponse` without decoding them.
+/// Counts the events of an encoded `WatchResponse`.
 fn events(message: &[u8]) -> usize {
-    let mut rest = message;
-    let mut events = 0;
-    while let Some(tag) = varint(&mut rest) {
-        let skip = if tag & 7 == 2 { varint(&mut rest) } else { varint(&mut rest).map(|_| 0) };
-        events += usize::from(tag == (11 << 3 | 2));
-        rest = rest.get(skip.unwrap_or(u64::MAX) as usize..).unwrap_or_default();
-    }
-    events
-}
-
-fn varint(rest: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let (first, after) = rest.split_first()?;
-        *rest = after;
-        value |= u64::from(first & 0x7f) << shift;
-        if first & 0x80 == 0 {
-            return Some(value);
-        }
-    }
-    None
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use prost::Message;
-    use proto::{etcdserverpb::WatchResponse, mvccpb};
-
-    #[test]
-    fn events_are_counted_without_decoding() {
-        let kv = mvccpb::KeyValue { key: "k".into(), value: vec![0; 300].into(), ..Default::default() };
-        let event = mvccpb::Event { kv: Some(kv), ..Default::default() };
-        for count in [0, 1, 3] {
-            let header = Some(proto::etcdserverpb::ResponseHeader { revision: 300, ..Default::default() });
-            let events_ = vec![event.clone(); count];
-            let response = WatchResponse { header, watch_id: 7, events: events_, ..Default::default() };
-            assert_eq!(events(&response.encode_to_vec()), count);
-        }
-    }
+    crate::wire::repeated(message, 11).count()
 }

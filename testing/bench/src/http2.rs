@@ -293,9 +293,14 @@ impl Connection {
             on(self, Event::Message { client, message });
             rest = &rest[5 + size..];
         }
-        let rest = rest.to_vec();
+        if partial.is_empty() {
+            partial = rest.to_vec();
+        } else {
+            let used = partial.len() - rest.len();
+            partial.drain(..used);
+        }
         if let Some(call) = self.calls.get_mut(&stream) {
-            call.partial = rest;
+            call.partial = partial;
         }
     }
 }

@@ -21,6 +21,7 @@ mod load;
 mod maintenance;
 mod million;
 mod mixture;
+mod nodes;
 mod objects;
 mod overload;
 mod paced;
@@ -34,10 +35,12 @@ mod results;
 mod rows;
 mod server;
 mod sick;
+mod small;
 mod socket;
 mod svg;
 mod targets;
 mod top;
+mod wire;
 mod work;
 
 use std::path::{Path, PathBuf};
@@ -140,6 +143,12 @@ fn run_row(name: &str, plan: &Plan) -> Outcome<Run> {
         top::ROW => top::run(plan, homes[0]),
         overload::ROW => overload::run(plan, homes[0]),
         "catch-up" => catch_up::run(plan, &homes),
+        catch_up::LARGE_ROW => catch_up::run_large(plan, &homes),
+        small::idle::ROW => small::idle::run(plan, &homes),
+        small::fleet::ROW => small::fleet::run(plan, &homes),
+        nodes::ROW | nodes::CLUSTER_ROW => nodes::run(plan, &homes),
+        nodes::IN_MEMORY_ROW => nodes::run(plan, &[Path::new(nodes::MEMORY_FOLDER)]),
+        _ if nodes::MOST_ROWS.contains(&name) => nodes::run_most(plan, &homes),
         sick::ROW => sick::run(),
         _ => fail("no such row"),
     }

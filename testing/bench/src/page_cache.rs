@@ -39,7 +39,7 @@ fn cached_pages(path: &Path) -> Outcome<u64> {
     pages.trim().parse().during("parse the output of fincore")
 }
 
-fn files(folder: &Path) -> io::Result<Vec<PathBuf>> {
+pub fn files(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut all = Vec::new();
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();

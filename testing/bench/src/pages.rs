@@ -10,7 +10,7 @@ use support::failure::{During, Outcome, fail};
 
 use crate::overload::{PICTURED_ROW, picture};
 use crate::results::{Record, Results};
-use crate::{headlines, report, sick, source_root, targets};
+use crate::{headlines, nodes, report, sick, source_root, targets};
 
 /// The page that shows every row.
 const FULL_PAGE: &str = "testing/bench/README.md";
@@ -33,6 +33,8 @@ pub fn render(results: &Results) -> Outcome<Vec<(PathBuf, String)>> {
     if let Some(record) = results.row(sick::ROW) {
         files.push((source_root().join("docs").join(sick::picture::FILE), sick::picture::draw(record)));
     }
+    let chart = nodes::picture::draw(results);
+    files.extend(chart.map(|chart| (source_root().join("docs").join(nodes::picture::FILE), chart)));
     Ok(files)
 }
 
@@ -126,7 +128,7 @@ mod tests {
     fn the_full_page_names_exactly_the_rows_that_exist() {
         let page = full_page();
         let named = page.lines().filter_map(start_mark).flat_map(|words| words.into_iter().skip(1));
-        let named: BTreeSet<_> = named.map(|row| row.trim_end_matches("/tls")).collect();
+        let named: BTreeSet<_> = named.map(crate::results::row_name).collect();
         assert_eq!(
             named,
             [1, 3].into_iter().flat_map(|members| select_rows(Some("all"), members).unwrap()).collect()

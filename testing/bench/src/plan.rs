@@ -7,17 +7,20 @@ use std::time::Duration;
 use support::failure::{During, OrFail, Outcome, fail};
 
 use crate::pki::Pki;
-use crate::{archive, cluster, first_reads, large_store, overload, rows, sick, top};
+use crate::{archive, catch_up, cluster, first_reads, large_store, nodes, overload, rows, sick, small, top};
 
 const USAGE: &str = "bench --go ETCD --ours ETCD [OPTIONS]
 bench --check    compare the saved results with the targets, and update the figures in the docs
   --rows     NAME,NAME…: put1 put100 put1000 get sget list1 list4 stream1 stream4 list100k txn
              sizes read-mostly conns1000 first-reads watch etcdctl maintenance million (default: all of these);
              long rows: start3m load10m start10m defrag10m compact10m (they share one store)
-             overload (needs root) top archive (only ours; needs minio);
+             overload (needs root) top archive (only ours; needs minio) nodes nodes-in-memory most-nodes;
              of clusters: put1-leader put1-all put100-leader put100-all put1000-leader put1000-all
-             get-followers txn-all mixture catch-up, and the long row sick (needs root and iptables);
+             get-followers txn-all mixture catch-up, and the long rows catch-up10g idle fleet nodes3
+             most-nodes3 sick (needs root and iptables);
              `all` includes the long rows
+  --nodes    N: the store traffic of that many nodes (default: 100000); implies --tls, and by default the row
+             nodes or nodes3. It needs 0.3 GiB of disk per 1,000 nodes and member
   --members  cluster size, 1 or 3 (default: 1)
   --tls      use TLS with client certificates on every connection, including those between peers
   --seconds  duration of each run of a row (default: 20), or of each fault of sick (default: 8)
@@ -59,6 +62,7 @@ pub struct Plan {
     pub tls: Option<Arc<Pki>>,
     /// The size of each cluster.
     pub members: usize,
+    pub nodes: usize,
     pub save: bool,
     pub sick: sick::Options,
 }
@@ -68,7 +72,7 @@ impl Plan {
         let mut plan = Plan { folders: vec![std::env::temp_dir()], runs: 1, members: 1, ..Plan::default() };
         let (mut go, mut old, mut ours, mut only, mut rows, mut seconds) =
             (None, None, None, None, None, None);
-        let mut cases = None;
+        let (mut cases, mut nodes) = (None, None);
         let mut arguments = arguments.iter().map(String::as_str);
         while let Some(argument) = arguments.next() {
             let mut value = || arguments.next().or_fail(format!("{argument}: no value\n{USAGE}"));
@@ -91,6 +95,7 @@ impl Plan {
                 }
                 "--logs" => plan.sick.logs = Some(std::path::absolute(value()?)?),
                 "--runs" => plan.runs = value()?.parse::<std::num::NonZeroUsize>().during(argument)?.get(),
+                "--nodes" => nodes = Some(value()?.parse::<std::num::NonZeroUsize>().during(argument)?.get()),
                 "--members" => plan.members = value()?.parse().during(argument)?,
                 "--dir" => plan.folders = value()?.split(',').map(PathBuf::from).collect(),
                 _ => return fail(format!("unknown {argument}\n{USAGE}")),
@@ -105,12 +110,20 @@ impl Plan {
             (Some("ours"), None) => vec![side(ours, "ours")?],
             _ => return fail("--only takes go or ours, and excludes --old"),
         };
-        if plan.save && (only.is_some() || cases.is_some() || plan.against_old || plan.size != Size::Full) {
+        if nodes.is_some() {
+            rows = rows.or(Some(if plan.members > 1 { nodes::CLUSTER_ROW } else { nodes::ROW }));
+            plan.tls = plan.tls.take().map_or_else(|| Pki::create().map(Arc::new), Ok).map(Some)?;
+        }
+        plan.nodes = nodes.unwrap_or(plan.by_size(nodes::GOAL_NODES, 2_000, 50));
+        plan.rows = select_rows(rows, plan.members)?;
+        // Go's etcd falls behind the traffic of many nodes, so those rows may be saved without it.
+        let may_be_alone = only == Some("ours") && plan.rows.iter().all(|row| row.starts_with(nodes::ROW));
+        let is_partial = (only.is_some() && !may_be_alone) || cases.is_some();
+        if plan.save && (is_partial || plan.against_old || plan.size != Size::Full) {
             return fail(
                 "--save needs a full comparison with Go's etcd: omit --only, --old, --cases, --quick and --smoke",
             );
         }
-        plan.rows = select_rows(rows, plan.members)?;
         plan.row_time = Duration::from_secs(seconds.unwrap_or(plan.by_size(20, 4, 0)));
         plan.sick.cases = sick::select_cases(cases)?;
         plan.sick.fault_time =
@@ -152,8 +165,10 @@ pub fn select_rows(list: Option<&str>, members: usize) -> Outcome<Vec<&'static s
     let Some(list) = list else { return Ok(known) };
     if members <= 1 {
         known.extend(large_store::ROWS.into_iter().chain([overload::ROW, top::ROW, archive::ROW]));
+        known.extend([nodes::ROW, nodes::IN_MEMORY_ROW, nodes::MOST_ROWS[0]]);
     } else if members == sick::ADDRESSES.len() {
-        known.push(sick::ROW);
+        known.extend([catch_up::LARGE_ROW, small::idle::ROW, small::fleet::ROW]);
+        known.extend([nodes::CLUSTER_ROW, nodes::MOST_ROWS[1], sick::ROW]);
     }
     if list == "all" {
         return Ok(known);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::results::{Record, Results, Sample, median};
 use crate::rows::COLUMNS;
-use crate::{archive, cluster, rows};
+use crate::{archive, cluster, nodes, rows, small};
 
 /// Returns a table with one line per figure of a row.
 pub fn figures(record: &Record, baseline: &str) -> String {
@@ -45,7 +45,7 @@ pub fn commands(results: &Results) -> String {
     let mut machines: BTreeMap<&str, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
     for record in &results.0 {
         let rows = machines.entry(&record.machine).or_default().entry(&record.options).or_default();
-        rows.push(record.row.trim_end_matches("/tls"));
+        rows.push(record.name());
     }
     let mut text = "```sh\n".to_owned();
     for (machine, commands) in machines {
@@ -63,7 +63,7 @@ pub fn basis(record: &Record) -> String {
         1 => "one run".to_owned(),
         count => format!("median of {count} runs"),
     };
-    match record.seconds().filter(|_| is_timed(record.row.trim_end_matches("/tls"))) {
+    match record.seconds().filter(|_| is_timed(record.name())) {
         Some(seconds) => format!("{runs} of {seconds} s"),
         None => runs,
     }
@@ -71,7 +71,8 @@ pub fn basis(record: &Record) -> String {
 
 /// Returns whether a row ends after `--seconds`. The other rows end when their work is done.
 fn is_timed(name: &str) -> bool {
-    ["watch", archive::ROW].contains(&name)
+    ["watch", archive::ROW, small::idle::ROW, small::fleet::ROW].contains(&name)
+        || name.starts_with(nodes::ROW)
         || rows::ROWS.iter().any(|row| row.name == name)
         || cluster::ROWS.iter().any(|row| row.name == name)
 }

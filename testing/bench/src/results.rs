@@ -6,7 +6,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use support::failure::{During, Outcome};
 
-use crate::{Plan, sick};
+use crate::{Plan, nodes, sick};
 
 // The names of the figures that targets and headlines refer to.
 pub const RATE: &str = "per s";
@@ -80,6 +80,15 @@ impl Record {
         if let Some(time) = plan.sick.healthy_time.filter(|_| name == sick::ROW) {
             options += &format!(" --minutes {}", time.as_secs() / 60);
         }
+        if name.starts_with(nodes::ROW) {
+            options += &format!(" --nodes {}", plan.nodes);
+            if plan.nodes != nodes::GOAL_NODES {
+                row += &format!("@{}", plan.nodes);
+            }
+        }
+        if plan.programs.len() == 1 {
+            options += " --only ours";
+        }
         if plan.members > 1 {
             options += &format!(" --members {}", plan.members);
         }
@@ -88,6 +97,11 @@ impl Record {
             options += " --tls";
         }
         Record { row, options, machine: machine.to_owned(), runs }
+    }
+
+    /// Returns the name that `--rows` takes.
+    pub fn name(&self) -> &str {
+        row_name(&self.row)
     }
 
     /// Returns the value of `--seconds` with which the row was measured.
@@ -116,6 +130,11 @@ impl Record {
         let runs = runs.iter().map(|run| run.iter().map(|value| figures([(figure, *value)])).collect());
         Record { row: row.to_owned(), runs: runs.collect(), ..Record::default() }
     }
+}
+
+/// Removes the number of nodes and `/tls` from the key of a record.
+pub fn row_name(key: &str) -> &str {
+    key.split(['@', '/']).next().unwrap_or(key)
 }
 
 pub struct Results(pub Vec<Record>);

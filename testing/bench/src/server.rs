@@ -1,6 +1,7 @@
 //! Runs members on loopback, and reads their CPU and memory use from `/proc`.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -24,6 +25,9 @@ const START: Wait = Wait::up_to(Duration::from_secs(300)).every(Duration::from_m
 /// Five times etcd's default. It also extends the request timeout to 15 s, and delays the start of Go's etcd.
 pub const LONG_ELECTION_TIMEOUT: &str = "--election-timeout=5000";
 
+/// 64 GiB.
+pub const LARGE_QUOTA: &str = "--quota-backend-bytes=68719476736";
+
 pub struct Server {
     pub member: Member,
     pub endpoint: Endpoint,
@@ -36,6 +40,45 @@ pub struct Memory {
     pub peak: f64,
     /// The current value, excluding mapped files.
     pub anonymous: f64,
+}
+
+/// What the kernel has counted for some members since their start.
+#[derive(Clone, Copy, Default)]
+pub struct Counters {
+    /// Exact to the nanosecond, but without the threads that have ended.
+    pub cpu_seconds: f64,
+    /// Without the file system's own metadata.
+    pub written_bytes: f64,
+    pub wake_ups: f64,
+}
+
+impl Counters {
+    pub fn of(members: &[Server]) -> Outcome<Counters> {
+        let number = |text: &str, name: &str| {
+            let rest = text.lines().find_map(|line| line.strip_prefix(name));
+            rest.and_then(|rest| rest.split_whitespace().next()?.parse::<f64>().ok()).unwrap_or_default()
+        };
+        let mut sum = Counters::default();
+        for member in members {
+            sum.written_bytes += number(&member.proc("io")?, "write_bytes:");
+            for thread in fs::read_dir(member.proc_file("task")?)? {
+                let folder = thread?.path();
+                // The thread may have ended meanwhile.
+                let read = |name| fs::read_to_string(folder.join(name)).unwrap_or_default();
+                sum.cpu_seconds += number(&read("schedstat"), "") / 1e9;
+                sum.wake_ups += number(&read("status"), "voluntary_ctxt_switches:");
+            }
+        }
+        Ok(sum)
+    }
+
+    pub fn rate_since(&self, before: &Counters, seconds: f64) -> Counters {
+        Counters {
+            cpu_seconds: (self.cpu_seconds - before.cpu_seconds) / seconds,
+            written_bytes: (self.written_bytes - before.written_bytes) / seconds,
+            wake_ups: (self.wake_ups - before.wake_ups) / seconds,
+        }
+    }
 }
 
 impl Server {
@@ -76,15 +119,20 @@ impl Server {
     }
 
     /// Starts `members` as a new cluster and waits until all serve.
-    pub fn launch(mut members: Vec<Member>, plan: &Plan) -> Outcome<Vec<Server>> {
+    pub fn launch(members: Vec<Member>, plan: &Plan) -> Outcome<Vec<Server>> {
+        let mut servers = Server::spawn(members, plan)?;
+        servers.iter_mut().try_for_each(Server::wait_until_serving)?;
+        Ok(servers)
+    }
+
+    /// Starts `members` as a new cluster, without waiting.
+    pub fn spawn(mut members: Vec<Member>, plan: &Plan) -> Outcome<Vec<Server>> {
         cluster::launch(&mut members)?;
         let server = |member: Member| Server {
             endpoint: Endpoint { address: member.client_url.address, tls: plan.tls.clone() },
             member,
         };
-        let mut servers: Vec<Server> = members.into_iter().map(server).collect();
-        servers.iter_mut().try_for_each(Server::wait_until_serving)?;
-        Ok(servers)
+        Ok(members.into_iter().map(server).collect())
     }
 
     /// Stops the process with SIGTERM and starts it again. Returns the seconds from the start to the first
@@ -171,6 +219,13 @@ impl Server {
     pub fn file_mib(&self) -> f64 {
         let file = self.member.data_dir.join("member/snap/db");
         fs::metadata(file).map_or(0.0, |metadata| metadata.len() as f64 / (1024.0 * 1024.0))
+    }
+
+    /// Returns the disk space of the data directory in MiB, as `du` counts it.
+    pub fn space_mib(&self) -> Outcome<f64> {
+        let files = crate::page_cache::files(&self.member.data_dir)?;
+        let blocks: u64 = files.iter().filter_map(|file| fs::metadata(file).ok()).map(|it| it.blocks()).sum();
+        Ok(blocks as f64 / 2048.0)
     }
 
     fn proc(&self, name: &str) -> Outcome<String> {

@@ -4,6 +4,7 @@ use crate::report::short;
 use crate::results::{
     CALL_CPU, COLD_START, CPU, DURATION, LONGEST_PUT, RATE, REFUSED_PUTS, Results, Sample, WARM_START,
 };
+use crate::{catch_up, nodes, small};
 
 /// The minimum number of runs of a row. A target must hold in every run.
 const RUNS_MIN: usize = 3;
@@ -17,7 +18,7 @@ enum Bound {
 }
 
 /// Row, figure and bound. A quotient is the goal over etcd 3.7.3's figure on two cores, in ms or s.
-const TARGETS: [(&str, &str, Bound); 11] = [
+const TARGETS: [(&str, &str, Bound); 24] = [
     ("list4/tls", CPU, Bound::MaxRatio(8.0 / 39.0)),
     ("put100/tls", RATE, Bound::MinRatio(3.8)),
     ("get/tls", RATE, Bound::MinRatio(5.5)),
@@ -29,6 +30,19 @@ const TARGETS: [(&str, &str, Bound); 11] = [
     ("defrag10m/tls", DURATION, Bound::MaxRatio(40.0 / 32.0)),
     ("defrag10m/tls", LONGEST_PUT, Bound::Max(500.0)),
     ("defrag10m/tls", REFUSED_PUTS, Bound::Max(0.0)),
+    ("idle", small::WRITTEN, Bound::MaxRatio(1.0 / 4.0)),
+    ("idle", small::SPACE, Bound::MaxRatio(1.0 / 8.0)),
+    ("idle", small::MILLICORES, Bound::MaxRatio(1.0 / 3.0)),
+    ("idle", small::MEMORY, Bound::MaxRatio(1.0 / 2.0)),
+    ("nodes/tls", nodes::REFUSED, Bound::Max(0.0)),
+    ("nodes/tls", nodes::WRITE_P99, Bound::Max(nodes::WRITE_P99_MS_MAX)),
+    ("nodes/tls", nodes::EVENT_P99, Bound::Max(nodes::EVENT_P99_MS_MAX)),
+    ("nodes/tls", nodes::MEMORY, Bound::Max(nodes::MEMORY_MIB_MAX)),
+    ("nodes/tls", nodes::LATE_GROWTH, Bound::Max(2.0)),
+    ("catch-up", catch_up::TIME, Bound::MaxRatio(0.5)),
+    ("catch-up", catch_up::P99, Bound::MaxRatio(1.0)),
+    (catch_up::LARGE_ROW, catch_up::TIME, Bound::MaxRatio(0.5)),
+    (catch_up::LARGE_ROW, catch_up::P99, Bound::MaxRatio(1.0)),
 ];
 
 /// Row, figure and an ordinary case in which the target is not known to hold, although the saved runs pass.

@@ -11,6 +11,7 @@ pub const RANGE_STREAM: &str = "/etcdserverpb.KV/RangeStream";
 pub const PUT: &str = "/etcdserverpb.KV/Put";
 pub const TXN: &str = "/etcdserverpb.KV/Txn";
 pub const COMPACT: &str = "/etcdserverpb.KV/Compact";
+pub const LEASE_GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 pub const WATCH: &str = "/etcdserverpb.Watch/Watch";
 pub const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
 pub const STATUS: &str = "/etcdserverpb.Maintenance/Status";

@@ -4,6 +4,7 @@ mod create;
 mod durability;
 mod listing;
 mod outside;
+mod pod_life;
 mod read;
 mod restart;
 mod soak;
@@ -41,7 +42,9 @@ pub fn all(
     if bench.kubernetes.variant.encrypts {
         stored::encryption(bench)?;
     }
+    let recording = pod_life::Recording::start(bench)?;
     workload::deployment(bench)?;
+    recording.check(bench)?;
     workload::events(bench)?;
     read::counted(bench)?;
     read::after_writes(bench)?;
