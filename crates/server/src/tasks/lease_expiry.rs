@@ -7,6 +7,7 @@ use apply::Command;
 use lease::LeaseId;
 use proto::etcdserverpb::LeaseRevokeRequest;
 use raft::Term;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use crate::background::offload::INLINE_ITEMS_MAX;
@@ -22,11 +23,12 @@ const REVOKES_MAX: usize = 16;
 
 /// The records of a lease with at least this many keys are read before its revoke is proposed.
 const WARMED_KEYS_MIN: usize = 32;
-/// Other leases expire late by up to this time.
+/// The longest wait for those reads. The revoke is late by that much, and so is the next round.
 const WARMING_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// Revokes expired leases while this member leads.
 pub async fn expire_leases(server: Server, local: Arc<Local>, store: Arc<Store>) {
+    let readers = Arc::new(Semaphore::new(REVOKES_MAX));
     let mut last_round = local.clock.elapsed();
     loop {
         // After a long round, the next one is due already.
@@ -52,23 +54,37 @@ pub async fn expire_leases(server: Server, local: Arc<Local>, store: Arc<Store>)
             if revokes.len() >= REVOKES_MAX {
                 revokes.join_next().await;
             }
-            revokes.spawn(revoke_expired(server.clone(), local.clone(), store.clone(), id, term));
+            let warming = warm_keys(local.clone(), store.clone(), readers.clone(), id);
+            let revoke = revoke_expired(server.clone(), id, term);
+            revokes.spawn(async move {
+                warming.await;
+                revoke.await;
+            });
         }
         revokes.join_all().await;
     }
 }
 
-/// Revokes a lease that expired in `term`. A later leader, even this member again, may have renewed it.
-async fn revoke_expired(server: Server, local: Arc<Local>, store: Arc<Store>, id: LeaseId, term: Term) {
-    // Watchers get the deleted values. Kubernetes' events are an hour old by now, and all writes would wait while the
-    // apply stage reads a thousand of them from the disk.
+/// Reads the records of a lease's keys into the page cache, because watchers get the deleted values. Kubernetes' events
+/// are an hour old by now, and all writes would wait while the apply stage reads a thousand of them from the disk.
+///
+/// `readers` limits the threads, which outlive the wait if the disk hangs.
+async fn warm_keys(local: Arc<Local>, store: Arc<Store>, readers: Arc<Semaphore>, id: LeaseId) {
+    let Ok(permit) = readers.try_acquire_owned() else { return };
     let keys: Vec<_> =
         store.lessor.with_lock(|lessor| lessor.keys(id).take(INLINE_ITEMS_MAX).cloned().collect()).await;
     if keys.len() >= WARMED_KEYS_MIN {
-        // A damaged record is reported if a watcher needs it.
-        let warming = local.background.run("warm", move || store.views.load().warm(&keys).ok());
+        let warming = local.background.run("warm", move || {
+            // A damaged record is reported if a watcher needs it.
+            store.views.load().warm(&keys).ok();
+            drop(permit);
+        });
         tokio::time::timeout(WARMING_TIME_MAX, warming).await.ok();
     }
+}
+
+/// Revokes a lease that expired in `term`. A later leader, even this member again, may have renewed it.
+async fn revoke_expired(server: Server, id: LeaseId, term: Term) {
     let revoke = Command::LeaseRevoke(LeaseRevokeRequest { id: id.0 });
     match server.as_root().propose_as_leader(term, revoke).await {
         Ok(_) => server.metrics().server.lease_expired.inc(),

@@ -19,7 +19,7 @@ const EARNING_TIME: Duration = Duration::from_secs(5);
 
 /// A fold of this many bytes is not small, because its own pages add little to them.
 const LARGE_BYTES: u64 = 256 << 10;
-/// Nor is a fold of this fraction of the quota, because the quota is judged by the file's pages.
+/// A fold of a thousandth of the quota is not small either, because the quota is judged by the file's pages.
 const LARGE_QUOTA_DIVISOR: u64 = 1000;
 
 /// How many times per interval the waiting batches are measured.
