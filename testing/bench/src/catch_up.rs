@@ -8,12 +8,12 @@ use support::failure::{Failure, Outcome};
 use support::wait::Wait;
 
 use crate::Plan;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, with_large_cluster};
 use crate::load::{Pool, Slice};
 use crate::paced::puts_during;
 use crate::results::{Figures, RATE, REFUSED_PUTS, Run, figures};
 use crate::rows::fill;
-use crate::server::{LARGE_QUOTA, LONG_ELECTION_TIMEOUT, Server};
+use crate::server::{LONG_ELECTION_TIMEOUT, Server};
 use crate::work::Put;
 
 pub const LARGE_ROW: &str = "catch-up10g";
@@ -71,12 +71,7 @@ pub fn run(plan: &Plan, homes: &[&Path]) -> Outcome<Run> {
 
 /// Measures one server after the other, and gives both the same rate of puts. The member is down while the store is loaded.
 pub fn run_large(plan: &Plan, homes: &[&Path]) -> Outcome<Run> {
-    let measure = |program: &std::path::PathBuf| {
-        let folders = homes.iter().cycle().take(plan.members).map(tempfile::tempdir_in);
-        let folders = folders.collect::<Result<Vec<_>, _>>()?;
-        let paths: Vec<_> = folders.iter().map(|folder| folder.path().to_owned()).collect();
-        let flags = [LONG_ELECTION_TIMEOUT, LARGE_QUOTA];
-        let mut cluster = Cluster { members: Server::start_cluster(program, &paths, plan, &flags)? };
+    let measure = |mut cluster: Cluster| {
         let leader = cluster.leader()?;
         let mut late = cluster.members.remove((leader + 1) % plan.members);
         late.stop()?;
@@ -104,7 +99,10 @@ pub fn run_large(plan: &Plan, homes: &[&Path]) -> Outcome<Run> {
             (REFUSED_PUTS, f64::from(puts.refused + puts.skipped)),
         ]))
     };
-    plan.programs.iter().map(measure).collect()
+    plan.programs
+        .iter()
+        .map(|program| with_large_cluster(program, plan, homes, &[LONG_ELECTION_TIMEOUT], measure))
+        .collect()
 }
 
 fn wait_until_applied(member: &Server, index: u64) -> Outcome {

@@ -120,6 +120,21 @@ impl Cluster {
     }
 }
 
+/// Runs `measure` on a new cluster with a quota of 64 GiB. Deletes its files afterwards, to make room for the next one.
+pub fn with_large_cluster<T>(
+    program: &Path,
+    plan: &Plan,
+    homes: &[&Path],
+    flags: &[&str],
+    measure: impl FnOnce(Cluster) -> Outcome<T>,
+) -> Outcome<T> {
+    let folders = homes.iter().cycle().take(plan.members).map(tempfile::tempdir_in);
+    let folders = folders.collect::<Result<Vec<_>, _>>()?;
+    let paths: Vec<_> = folders.iter().map(|folder| folder.path().to_owned()).collect();
+    let flags = [flags, &["--quota-backend-bytes=68719476736"]].concat();
+    measure(Cluster { members: Server::start_cluster(program, &paths, plan, &flags)? })
+}
+
 /// The clients of one cluster.
 struct Clients {
     endpoints: Vec<Endpoint>,

@@ -25,9 +25,6 @@ const START: Wait = Wait::up_to(Duration::from_secs(300)).every(Duration::from_m
 /// Five times etcd's default. It also extends the request timeout to 15 s, and delays the start of Go's etcd.
 pub const LONG_ELECTION_TIMEOUT: &str = "--election-timeout=5000";
 
-/// 64 GiB.
-pub const LARGE_QUOTA: &str = "--quota-backend-bytes=68719476736";
-
 pub struct Server {
     pub member: Member,
     pub endpoint: Endpoint,

@@ -17,8 +17,9 @@ use std::time::Duration;
 use support::failure::Outcome;
 
 use crate::Plan;
+use crate::cluster::{Cluster, with_large_cluster};
 use crate::results::{Figures, Run, figures, series_figures};
-use crate::server::{LARGE_QUOTA, Server};
+use crate::server::Server;
 use model::{Kind, Objects};
 use traffic::{Observed, Schedule};
 
@@ -75,9 +76,9 @@ pub fn run(plan: &Plan, homes: &[&Path]) -> Outcome<Run> {
     let measure = |program: &PathBuf| {
         let bytes_per_sec = Kind::ALL.iter().map(|kind| kind.bytes_per_sec(nodes * plan.members)).sum();
         let alone = disk_alone::measure(homes[0], bytes_per_sec, compaction / 10)?;
-        let mut all = with_cluster(program, plan, homes, |members| {
+        let mut all = with_large_cluster(program, plan, homes, &[], |Cluster { members }| {
             let mut objects = Objects::default();
-            Ok(summary(&grow_and_run(plan, members, &mut objects, nodes, &schedule)?))
+            Ok(summary(&grow_and_run(plan, &members, &mut objects, nodes, &schedule)?))
         })?;
         all.push(("p99 of the disk alone for the same bytes, ms".to_owned(), alone.quantile_ms(990)));
         Ok(all)
@@ -111,7 +112,10 @@ pub fn run_most(plan: &Plan, homes: &[&Path]) -> Outcome<Run> {
         }
         Ok(figures([(MOST_NODES, most as f64)]))
     };
-    plan.programs.iter().map(|program| with_cluster(program, plan, homes, climb)).collect()
+    plan.programs
+        .iter()
+        .map(|program| with_large_cluster(program, plan, homes, &[], |cluster| climb(&cluster.members)))
+        .collect()
 }
 
 fn is_within_limits(nodes: usize, seen: &Observed) -> bool {
@@ -140,20 +144,6 @@ fn grow_and_run(
 
 fn run_time(plan: &Plan) -> Duration {
     plan.row_time.max(Duration::from_secs(1))
-}
-
-/// Runs `measure` on a new cluster without a quota that matters, and deletes the cluster's files.
-fn with_cluster<T>(
-    program: &Path,
-    plan: &Plan,
-    homes: &[&Path],
-    measure: impl FnOnce(&[Server]) -> Outcome<T>,
-) -> Outcome<T> {
-    let folders = homes.iter().cycle().take(plan.members).map(tempfile::tempdir_in);
-    let folders = folders.collect::<Result<Vec<_>, _>>()?;
-    let paths: Vec<_> = folders.iter().map(|folder| folder.path().to_owned()).collect();
-    let members = Server::start_cluster(program, &paths, plan, &[LARGE_QUOTA])?;
-    measure(&members)
 }
 
 fn summary(seen: &Observed) -> Figures {
